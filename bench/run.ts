@@ -5,6 +5,7 @@ import { agents } from './agents.ts'
 import { baseline } from './baseline.ts'
 import { bucket } from './bucket.ts'
 import { checkpoints } from './checkpoints/suite.ts'
+import { benchConflicts } from './conflicts/run.ts'
 import { compare } from './convergence/compare.ts'
 import { webConsole } from './console.ts'
 import { convergence } from './convergence/run.ts'
@@ -14,6 +15,7 @@ import { effects } from './effects/suite.ts'
 import { hop } from './hop.ts'
 import { http } from './http.ts'
 import { machine } from './machine.ts'
+import { meaning } from './meaning/run.ts'
 import { memoryServer } from './mcp/suite.ts'
 import { memory } from './memory.ts'
 import { merge } from './merge.ts'
@@ -58,6 +60,8 @@ Other commands, each with its own --help:
   convergence  fleets of processes, compared with other systems
   compare      compares two convergence runs: regression or noise
   baseline     compares bytes, round trips, copies and hops with the committed figures
+  conflicts    recall and precision of conflict detection, for five ways in which two writes meet
+  meaning      precision, recall and cost of a model as the detector of contradictions
   pairs        compares the processor time of a write with that of another commit, also on a busy machine
 
 Options:
@@ -123,6 +127,8 @@ async function runSuite({ name, scenarios }: Suite, quick: boolean, only: string
 
 if (process.argv[2] === 'convergence') process.exit(await convergence(process.argv.slice(3)))
 if (process.argv[2] === 'baseline') process.exit(await baseline(process.argv.slice(3)))
+if (process.argv[2] === 'conflicts') process.exit(await benchConflicts(process.argv.slice(3)))
+if (process.argv[2] === 'meaning') process.exit(await meaning(process.argv.slice(3)))
 if (process.argv[2] === 'pairs') process.exit(await pairs(process.argv.slice(3)))
 if (process.argv[2] === 'compare') process.exit(compare(process.argv.slice(3)))
 const { values, positionals } = parsed()

@@ -34,6 +34,7 @@ export type {
   ConflictsStatus,
   NodeConflicts,
   ProposeOptions,
+  RaiseOptions,
   ResolveOptions,
   SnoozeOptions,
   SpaceRules,
@@ -51,12 +52,23 @@ export type { Choice, DecisionKind, EntryOperation } from './conflicts/record/ch
 export type { Compensation, Handling, Missing, Notice, Proposal, Stage } from './conflicts/record/case-queue.ts'
 export type { Said } from './conflicts/record/marks.ts'
 export type { PolicyDeclaration, WorkflowDeclaration } from './conflicts/decide/policy.ts'
-export type { ActionBody, NoticeBody, ResolverAnswer, ResolverBody } from './node/conflicts/workflow-driver.ts'
+export type {
+  ActionBody,
+  DetectorAnswer,
+  DetectorBody,
+  NoticeBody,
+  ResolverAnswer,
+  ResolverBody,
+} from './node/conflicts/workflow-driver.ts'
 export type { CommandOptions, TargetOptions, WebhookOptions, WorkflowOptions } from './node/conflicts/job-options.ts'
+export type { ChatModelOptions } from './node/conflicts/chat-model.ts'
+export type { DetectorSide } from './conflicts/meaning/candidates.ts'
+export type { Passage, PassageSide } from './conflicts/meaning/passages.ts'
+export type { ConflictVerdict } from './conflicts/record/verdicts.ts'
 export type { ConflictEvent } from './conflicts/record/case-events.ts'
 export type { CustomRule } from './node/conflicts/custom-rules.ts'
 export type { Meeting, MeetingChange } from './conflicts/rules/custom.ts'
-export type { RuleDeclaration, RuleSet } from './conflicts/rule-set.ts'
+export { defaultRules, type RuleDeclaration, type RuleSet } from './conflicts/rule-set.ts'
 export type { Decider, SafeOutcome, Severity } from './conflicts/rules/rule.ts'
 
 // Types

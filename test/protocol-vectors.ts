@@ -214,6 +214,7 @@ function frames(): Frame[] {
     { kind: 'refuse', code: 'fleet', reason: 'this node belongs to another fleet' },
     { kind: 'spaces', spaces: [{ id, name: 'tasks', generation: 1 }] },
     { kind: 'ended', spaces: [{ name: 'drafts', generation: 2 }] },
+    { kind: 'deletion', space: id, seen: [{ origin: a, seq: 7 }], isKnown: true, isHeld: false, next: 2 },
     { kind: 'ping', seq: 5, updates: [{ ...member, state: 'alive', by: nodeB }] },
     { kind: 'ack', seq: 5, updates: [{ ...member, state: 'suspect', by: nodeA }] },
     { kind: 'ping-request', seq: 6, target: nodeB, address: 'ws://b:7400', updates: [] },

@@ -4,6 +4,7 @@ import { appendFile, mkdir, mkdtemp, readFile, readdir, rm, stat, writeFile } fr
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
+import { chatServer, eventually } from '../../test/node/conflicts/meaning.test-kit.ts'
 import { daemon, skein, type Daemon, type RunOptions, type Said } from '../../test/cli/cli.test-kit.ts'
 import { paidAgentCommands } from '../agents/commands.ts'
 import { customerCommands } from '../agents/customer-commands.ts'
@@ -90,6 +91,18 @@ describe('entries', () => {
     const late = await run(['set', 'config', 'region', '--value', 'eu-3', '--if-version', version])
     expect(late.code).toBe(1)
     expect(late.err).toMatch(/^version_mismatch: region is at another version\n/)
+  })
+
+  test('[M35] a write that is based on a read leaves later changes of others in place', async () => {
+    await said(['set', 'config', 'zone', '--value', 'a', '--based-on', ''])
+    const { version } = (await json(['get', 'config', 'zone'])) as { version: string }
+    await said(['set', 'config', 'zone', '--value', 'b', '--agent', 'bob'])
+    await said(['set', 'config', 'zone', '--value', 'c', '--based-on', version])
+    expect(await json(['get', 'config', 'zone'])).toMatchObject({ value: 'c', concurrent: [{ value: 'b' }] })
+    await said(['del', 'config', 'zone', '--based-on', version])
+    await said(['set', 'config', 'zone', '--value', 'd', '--based-on', ''])
+    expect(await json(['get', 'config', 'zone'])).toMatchObject({ value: 'd', concurrent: [{ value: 'b' }] })
+    await said(['del', 'config', 'zone'])
   })
 
   test('a counter counts up and down', async () => {
@@ -328,6 +341,25 @@ test('the fleet key is replaced in three steps, and a step out of order is refus
   expect((await stat(join(dir, 'old.key'))).mode & 0o077).toBe(0)
 })
 
+test('[M40] a conflict is raised by hand or by the configured model, and shown with its verdict', async () => {
+  const { url, requests } = await chatServer(() => '{"contradiction": true, "confidence": 0.8}')
+  const model = ['--conflict-model', 'tiny-1', '--conflict-model-url', url, '--conflict-model-tokens', '100000']
+  await using node = await daemon(['--dir', join(dir, 'meaning'), ...model], {
+    environment: { SKEIN_CONFLICT_MODEL_KEY: 'sk-secret' },
+  })
+  const at: RunOptions = { environment: { SKEIN_NODE: node.ready.http } }
+  await said(['spaces', 'rules', 'plans', '-'], { ...at, input: '[{ "rule": "meaning", "detector": "chat" }]' })
+  await said(['set', 'plans', 'week', 'deploy=Friday', '--agent', 'ada'], at)
+  await said(['set', 'plans', 'week', 'freeze=always', '--agent', 'bob'], at)
+  await expect.poll(() => json(['conflicts'], at), eventually).toHaveLength(1)
+  const [{ id }] = (await json(['conflicts'], at)) as [{ id: string }]
+  expect(await said(['conflicts', 'show', id], at)).toContain('\nraised by detector:chat, model tiny-1, score 0.9\n')
+  expect(requests).toMatchObject([{ authorization: 'Bearer sk-secret' }])
+  const raised = await said(['conflicts', 'raise', 'plans', 'week', '--reason', 'not both', '--agent', 'eve'], at)
+  expect(await said(['conflicts', 'show', raised.slice(0, 8)], at)).toContain('\nraised by eve (not both)\n')
+  expect((await run(['conflicts', 'raise', 'plans', 'week'], at)).code).toBe(2)
+})
+
 test('[M9] rules are declared, and their conflicts are listed, shown, handled and decided', async () => {
   await writeFile(
     join(dir, 'rules.json'),
@@ -375,6 +407,7 @@ test('[M9] rules are declared, and their conflicts are listed, shown, handled an
     'ada and bob acted on refund-9 without knowing of one another: two receipts stand under one idempotency key.',
     expect.stringMatching(`^side 1, ada at ${time}: receipt = re_1, amount = 30 \\(box broken\\)$`),
     expect.stringMatching(`^side 2, bob at ${time}: receipt = re_2, amount = 40$`),
+    'now: receipt re_2 by bob, amount 40 by bob',
     expect.stringMatching(/^Ask the provider what really happened/),
     expect.stringMatching(
       ` conflicts resolve ${id.slice(0, 8)} --revision ${revision.slice(0, 8)} --pick 1 --reason '…'$`,

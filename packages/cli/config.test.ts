@@ -83,6 +83,7 @@ test.each([
   ['conflictTargets', 'https://10.1.2.3'],
   ['conflictTargets', 'https://169.254.169.254/latest'],
   ['conflictResolvers', 'model=http://localhost:9'],
+  ['conflictDetectors', 'nli=http://localhost:9'],
   ['conflictActions', 'undo=https://hooks.localhost.'],
 ] as const)('%s %s is a mistake without conflictPrivate', (setting, written) => {
   expect(resolveConfig({ flags: { [setting]: [written] } }).mistakes).toEqual([
@@ -92,6 +93,15 @@ test.each([
   expect(resolveConfig({ flags: { [setting]: [written.replace(/\/\/[^/]+/, '//hooks.example')] } }).mistakes).toEqual(
     [],
   )
+})
+
+test('a model needs its URL and a spending limit, and takes the name chat', () => {
+  const flags = { conflictModel: ['m'], conflictModelUrl: ['https://api.example/v1'] }
+  expect(resolveConfig({ flags }).mistakes).toMatchObject([{ what: 'conflictModelTokens must be set as well' }])
+  const complete = { ...flags, conflictModelTokens: ['1000'] }
+  expect(resolveConfig({ flags: complete }).mistakes).toEqual([])
+  const { mistakes } = resolveConfig({ flags: { ...complete, conflictDetectors: ['chat=https://nli.example'] } })
+  expect(mistakes).toMatchObject([{ setting: 'conflictDetectors' }])
 })
 
 test('only the host of a webhook is shown, and nothing of an invalid one', () => {

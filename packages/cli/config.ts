@@ -228,6 +228,28 @@ export const settings = {
     fallback: [],
     help: 'Services that propose decisions, by the names that policies use: `model=https://…`.',
   },
+  conflictDetectors: {
+    reader: valuesOf(namedEndpoint),
+    fallback: [],
+    help: 'Services that judge whether two writes contradict each other, by the names that `meaning` rules use: `nli=https://…`.',
+  },
+  conflictModel: {
+    reader: plainText('NAME'),
+    help: 'A chat model that serves as the detector and the resolver named `chat`. It needs `conflictModelUrl` and `conflictModelTokens`.',
+  },
+  conflictModelUrl: {
+    reader: urlText,
+    help: 'The OpenAI-compatible API that has the model: `http://127.0.0.1:11434/v1` for Ollama. It receives the values that rules and policies send to `chat`.',
+  },
+  conflictModelKey: {
+    reader: serviceKeyText,
+    secret: true,
+    help: 'The key for `conflictModelUrl`. It has no flag: use the environment or the file.',
+  },
+  conflictModelTokens: {
+    reader: countValue,
+    help: 'The most tokens that this node spends on `conflictModel` in one UTC day.',
+  },
   conflictActions: {
     reader: valuesOf(namedEndpoint),
     fallback: [],
@@ -479,6 +501,7 @@ function checkTogether(
   const webhooks = [
     ...config.conflictTargets.map((endpoint) => ['conflictTargets', endpoint] as const),
     ...config.conflictResolvers.map(({ at: endpoint }) => ['conflictResolvers', endpoint] as const),
+    ...config.conflictDetectors.map(({ at: endpoint }) => ['conflictDetectors', endpoint] as const),
     ...config.conflictActions.map(({ at: endpoint }) => ['conflictActions', endpoint] as const),
   ].flatMap(([name, at]) => (at !== 'log' && 'url' in at ? [{ name, url: at.url }] : []))
   for (const { name, url } of webhooks) {
@@ -488,6 +511,19 @@ function checkTogether(
   }
   if (webhooks.length > 0 && config.conflictSecret === undefined) {
     warnings.push(at('conflictTargets', 'webhooks are not signed: set conflictSecret, or they cannot tell who asks'))
+  }
+  const modelSettings = ['conflictModel', 'conflictModelUrl', 'conflictModelTokens'] as const
+  const modelSetting = [...modelSettings, 'conflictModelKey' as const].find((name) => config[name] !== undefined)
+  const unset = modelSettings.filter((name) => config[name] === undefined)
+  if (modelSetting !== undefined && unset.length > 0) {
+    mistakes.push(at(modelSetting, `${unset.join(' and ')} must be set as well`))
+  }
+  for (const setting of ['conflictResolvers', 'conflictDetectors'] as const) {
+    if (config.conflictModel === undefined || !config[setting].some(({ name }) => name === 'chat')) continue
+    mistakes.push(at(setting, 'the name must not be chat, which conflictModel takes'))
+  }
+  if (config.conflictModelUrl?.startsWith('http:') === true && !isPrivateUrl(config.conflictModelUrl)) {
+    warnings.push(at('conflictModelUrl', 'values and the key travel in the clear: use https://'))
   }
   const { embeddingsModel, embeddingsUrl, embeddingsKey } = config
   if (embeddingsUrl !== undefined && embeddingsModel === undefined) {

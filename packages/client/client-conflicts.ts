@@ -10,6 +10,7 @@ import type {
   ConflictHistoryItem,
   ConflictsStatus,
   ProposeOptions,
+  RaiseOptions,
   ResolveOptions,
   SnoozeOptions,
   StatsOptions,
@@ -93,6 +94,15 @@ export class ClientConflicts {
   async verifyAudit(options: AskOptions = {}): Promise<AuditReport> {
     const { signal } = checkOptions(options, ['signal'])
     return call(this.#session, 'verifyAudit', {}, signal)
+  }
+
+  /** Reports a contradiction that no rule has found. The result of the receipt is the id of the conflict. */
+  raise(options: RaiseOptions): ClientReceipt<string> {
+    const given = checkOptions(options, ['space', 'keys', 'dots', 'severity', 'agent', 'reason', 'durability'])
+    checkJson(given)
+    const write = new PendingWrite(this.#session, { space: given.space, key: undefined })
+    write.send({ do: 'raise', ...(this.#agent !== undefined && { agent: this.#agent }), ...given })
+    return new ClientReceipt(write)
   }
 
   /** Decides a conflict at the revision that the caller examined. Repeating the same decision has no effect. */

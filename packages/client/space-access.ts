@@ -4,6 +4,7 @@ import { binaryString } from '../../src/base/bytes.ts'
 import { SkeinError } from '../../src/base/errors.ts'
 import { limits } from '../../src/base/limits.ts'
 import { checkOptions } from '../../src/base/options.ts'
+import { ambiguousBasedOn, versionFor, type BasedOn } from '../../src/base/based-on.ts'
 import type { Access, CellSibling, HistoryItem, Read, WatchOptions } from '../../src/crdt/handles/access.ts'
 import type { TypeName } from '../../src/crdt/types/all-types.ts'
 import type { WriteSettings } from '../../src/crdt/handles/settings.ts'
@@ -63,7 +64,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
     this.session = session
     this.space = space
     this.settings = settings
-    const { signal: _signal, ...rest } = settings
+    const { signal: _signal, basedOn: _basedOn, ...rest } = settings
     this.#head = JSON.stringify({ space, ...rest }).slice(1, -1)
   }
 
@@ -139,7 +140,8 @@ export class RemoteSpaceAccess implements Access<Remote> {
 
   run(key: string, type: string, op: string, args: Arguments, condition?: object): ClientReceipt<unknown> {
     checkJson(args)
-    if (condition === undefined && this.settings.signal === undefined) {
+    // The writes of a group share their settings, and a version belongs to one entry.
+    if (condition === undefined && this.settings.signal === undefined && this.#versionOf(key) === undefined) {
       const row = `[${JSON.stringify(key)},"${type}","${op}",${JSON.stringify(args)}]`
       if (row.length <= rowCharacters) return this.session.gather(this.#head, row)
     }
@@ -152,8 +154,23 @@ export class RemoteSpaceAccess implements Access<Remote> {
 
   #write<Result>(message: Arguments, key: string): ClientReceipt<Result> {
     const write = this.pending(key)
-    this.send(write, message)
+    const basedOn = this.#versionOf(key)
+    this.send(write, basedOn === undefined ? message : { ...message, basedOn })
     return new ClientReceipt<Result>(write)
+  }
+
+  #versionOf(key: string): string | undefined {
+    const { basedOn } = this.settings
+    return basedOn === undefined ? undefined : versionFor(basedOn, key)
+  }
+
+  /** The parameter `basedOn` of a transaction that writes these entries. */
+  versionsOf(operations: readonly { readonly key: string }[]): { readonly basedOn?: BasedOn } {
+    const { basedOn } = this.settings
+    if (typeof basedOn !== 'string') return basedOn === undefined ? {} : { basedOn }
+    const [first = '', second] = new Set(operations.map(({ key }) => key))
+    if (second !== undefined) throw ambiguousBasedOn(first, second)
+    return { basedOn: { [first]: basedOn } }
   }
 
   /** A write that was not sent yet. */
@@ -162,7 +179,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
   }
 
   send(write: PendingWrite, message: Arguments): void {
-    const { signal, ...rest } = this.settings
+    const { signal, basedOn: _basedOn, ...rest } = this.settings
     write.send({ space: this.space, ...message, ...rest }, signal)
   }
 

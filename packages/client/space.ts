@@ -67,8 +67,16 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
     const whole = access.pending()
     const operations = stageOperations(work, whole)
     if (operations.length === 0) whole.endUnchanged()
-    else access.send(whole, { do: 'transact', operations })
+    else access.send(whole, { do: 'transact', operations, ...access.versionsOf(operations) })
     return new ClientReceipt(whole, 0, ({ results }) => results ?? [])
+  }
+
+  /**
+   * @internal Whether all members, absent ones included, have what the node has of this space, and the node has what they wrote before
+   * that.
+   */
+  async barrier(timeoutMs: number): Promise<boolean> {
+    return (await this.access.ask('barrier', { timeoutMs }))?.missing.length === 0
   }
 
   /** Changes of one entry. */

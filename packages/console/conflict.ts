@@ -1,6 +1,8 @@
 /** Short names of conflicts, and those that are open. docs/reference/conflicts.md explains them. */
 import { repairQuestion } from '../../src/tasks/repair-question.ts'
 import type { Conflict } from '../../src/conflicts/decide/evidence.ts'
+import { verdictText } from '../../src/conflicts/words.ts'
+import { sentence } from '../../src/base/readable.ts'
 import type { AnswerOf } from '../../src/service/calls.ts'
 import { useAnswer, type Loaded } from './loaded.ts'
 import { valueText, type Shape } from './parts.ts'
@@ -27,7 +29,8 @@ export function titleOf({ task, subject, keys, says }: Conflict): string {
 }
 
 /** The rest of its summary. */
-export function detailOf({ summary, says, subject, task }: Conflict): string {
+export function detailOf({ summary, says, subject, task, verdicts }: Conflict): string {
+  if (verdicts !== undefined) return sentence(verdicts.map(verdictText).join('; '))
   const [, why] = subject
   const repair = why === 'approve' ? repairQuestion(task?.input) : undefined
   if (repair !== undefined) return `${repair.detail}.`

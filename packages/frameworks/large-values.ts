@@ -20,6 +20,8 @@ const pieceLength = (from: number): number =>
   Math.min(inlineCharacters, Math.max(1_000, Math.round(20 * Math.sqrt(from))))
 /** Of the pieces in one transaction. With the entries that need them, and three bytes for each, they stay below `limits.deltaBytes`. */
 const transactionCharacters = 250_000
+/** Pieces in one transaction. Each takes three of its `limits.transactOperations`. */
+export const piecesAtOnce = 250
 /** Pieces that are read at the same time. A guess: well below `limits.clientRequests`. */
 const readsAtOnce = 64
 /** Entries that are deleted in one transaction. A guess. */
@@ -29,6 +31,9 @@ const nameCharacters = 80
 
 /** The version of every entry that does not exist. */
 export const missingVersion = '~00000000000000'
+
+/** What stands between the prefix of the pieces and a digest in the key that marks a piece for deletion: see pruning.ts. */
+export const unusedMark = '~unused-'
 
 /** Runs in every transaction, which it can make fail. */
 export type Check = (tx: ClientTransaction) => void
@@ -60,7 +65,7 @@ export class LongTexts {
   }
 
   get fitsOneTransaction(): boolean {
-    return [...this.#pieces.values()].join('').length <= transactionCharacters
+    return this.#pieces.size <= piecesAtOnce && [...this.#pieces.values()].join('').length <= transactionCharacters
   }
 
   /**
@@ -72,7 +77,7 @@ export class LongTexts {
     let characters = 0
     for (const [digest, piece] of this.#pieces) {
       characters += piece.length
-      if (characters > transactionCharacters) {
+      if (characters > transactionCharacters || batches.at(-1)?.length === piecesAtOnce) {
         batches.push([])
         characters = piece.length
       }
@@ -81,7 +86,12 @@ export class LongTexts {
     for (const batch of batches) {
       await this.#space.transact((tx) => {
         check(tx)
-        for (const [digest, piece] of batch) tx.register(this.#prefix + digest).set(piece)
+        for (const [digest, piece] of batch) {
+          // Setting an equal value would write nothing, and only a new write survives a concurrent deletion.
+          tx.delete(this.#prefix + unusedMark + digest)
+          tx.delete(this.#prefix + digest)
+          tx.register(this.#prefix + digest).set(piece)
+        }
         if (batch === batches.at(-1)) entries(tx)
       }).durable
     }
@@ -115,6 +125,10 @@ export async function unlessDeleted<T>(read: Promise<T>): Promise<T | undefined>
     if (error instanceof SkeinError && error.code === 'not_found') return undefined
     throw error
   }
+}
+
+export function isMismatch(error: unknown): boolean {
+  return error instanceof SkeinError && error.code === 'version_mismatch'
 }
 
 function deleted(key: string): never {

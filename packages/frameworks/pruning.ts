@@ -1,6 +1,17 @@
 /** Deletes old checkpoints of a thread, and what only they needed. */
+import { SkeinError } from '../../src/base/errors.ts'
 import type { ClientSpace } from '../client/index.ts'
-import { deleteKeys, keyPath, piecesIn, readText, unlessDeleted, type Check } from './large-values.ts'
+import {
+  deleteKeys,
+  isMismatch,
+  keyPath,
+  piecesAtOnce,
+  piecesIn,
+  readText,
+  unlessDeleted,
+  unusedMark,
+  type Check,
+} from './large-values.ts'
 import type { CheckpointRow, SavedState, WritesRow } from './saver.ts'
 
 interface Found {
@@ -14,41 +25,96 @@ interface Found {
   readonly results: string
 }
 
-/** Pieces that one entry names. It then takes half of `limits.valueBytes`. */
-const mostPostponed = 2_000
+interface Thread {
+  readonly checkpoints: readonly Found[]
+  readonly results: readonly { readonly key: string; readonly pieces: readonly string[] }[]
+}
+
+/** How long a pruning waits for members that seem alive. It does not wait for absent ones. Untuned. */
+const barrierMs = 2_000
 
 /**
- * Keeps the last checkpoints of each namespace. Another host may be about to write a checkpoint that follows one of the others. So their pieces
- * stay until the next pruning, which knows the new checkpoint.
+ * Keeps the last checkpoints of each namespace. A host that has not seen this pruning may continue from a deleted checkpoint, and refer to
+ * its pieces. So they are only marked, and a later pruning deletes them once no such host can be left.
  */
 export async function prune(space: ClientSpace, thread: string, keep: number, check: Check): Promise<void> {
   const path = await keyPath(thread)
-  const found = await foundIn(space, path)
-  const kept = keptOf(found, keep)
-  const dropped = found.filter((one) => !kept.has(one))
-  if (dropped.length === 0) return
-  const keys = dropped.map(({ key }) => key)
-  const unused = new Set(dropped.flatMap(({ pieces }) => pieces))
-  const needed = new Set([...kept].flatMap(({ pieces }) => pieces))
-  for await (const { key, value } of space.entries(`writes/${path}`)) {
-    const isDropped = dropped.some(({ results }) => key.startsWith(results))
-    if (isDropped) keys.push(key)
-    for (const piece of piecesIn((value as unknown as WritesRow).writes)) (isDropped ? unused : needed).add(piece)
-  }
   const parts = `parts/${path}`
-  for await (const { key, value } of space.entries(`${parts}~unused/`)) {
-    const gone = (value as unknown as readonly string[]).filter((piece) => !unused.has(piece) && !needed.has(piece))
-    keys.push(key, ...gone.map((piece) => parts + piece))
-  }
-  const later = [...unused].filter((piece) => !needed.has(piece))
-  keys.push(...later.splice(mostPostponed).map((piece) => parts + piece))
-  if (later.length > 0) {
+  // Read the marks first: a mark that changes from here on protects its piece.
+  const marks = await Array.fromAsync(space.entries(`${parts}~unused`))
+  const before = await readThread(space, path)
+  const kept = keptOf(before.checkpoints, keep)
+  const dropped = before.checkpoints.filter((checkpoint) => !kept.has(checkpoint))
+  const isDropped = ({ key }: { readonly key: string }): boolean =>
+    dropped.some(({ results }) => key.startsWith(results))
+  const rows = [...dropped, ...before.results.filter(isDropped)]
+  const needed = piecesOf({ checkpoints: [...kept], results: before.results.filter((row) => !isDropped(row)) })
+  // Version 0.3 listed unused pieces in entries `~unused/ID`.
+  const lists = marks.filter(({ key }) => key.startsWith(`${parts}~unused/`))
+  const listed = lists.flatMap(({ value }) => value as unknown as readonly string[])
+  const unused = [...new Set([...rows.flatMap(({ pieces }) => pieces), ...listed])].filter(
+    (piece) => !needed.has(piece),
+  )
+  for (const batch of batchesOf(unused)) {
     await space.transact((tx) => {
       check(tx)
-      tx.register(`${parts}~unused/${crypto.randomUUID()}`).set(later)
+      for (const piece of batch) tx.counter(parts + unusedMark + piece).incr(1)
     }).durable
   }
-  await deleteKeys(space, keys, check)
+  await deleteKeys(
+    space,
+    [...rows, ...lists].map(({ key }) => key),
+    check,
+  )
+
+  const named = new Set([...piecesOf(before), ...unused])
+  const due = marks.flatMap(({ key, version }) => {
+    const piece = key.slice(parts.length + unusedMark.length)
+    return key.startsWith(parts + unusedMark) && !named.has(piece) ? [{ key, version, piece }] : []
+  })
+  if (due.length === 0 || !(await passesBarrier(space))) return
+  // No host can start to refer to these pieces any more without writing them again, and all earlier references are here.
+  const stillNamed = piecesOf(await readThread(space, path))
+  for (const batch of batchesOf(due.filter(({ piece }) => !stillNamed.has(piece)))) {
+    const deletion = space.transact((tx) => {
+      check(tx)
+      for (const { key, version, piece } of batch) {
+        tx.delete(key)
+        tx.expect(key, version)
+        tx.delete(parts + piece)
+      }
+    })
+    await deletion.durable.catch((error: unknown) => {
+      // A piece was written or marked again. The next pruning deletes the others.
+      if (!isMismatch(error)) throw error
+    })
+  }
+}
+
+async function passesBarrier(space: ClientSpace): Promise<boolean> {
+  try {
+    return await space.barrier(barrierMs)
+  } catch (error) {
+    // A node of version 0.3 does not have the operation. The pieces stay until it is upgraded.
+    if (error instanceof SkeinError && error.code === 'invalid_argument') return false
+    throw error
+  }
+}
+
+function* batchesOf<Item>(items: readonly Item[]): Generator<readonly Item[], void, void> {
+  for (let from = 0; from < items.length; from += piecesAtOnce) yield items.slice(from, from + piecesAtOnce)
+}
+
+function piecesOf({ checkpoints, results }: Thread): ReadonlySet<string> {
+  return new Set([...checkpoints, ...results].flatMap(({ pieces }) => pieces))
+}
+
+async function readThread(space: ClientSpace, path: string): Promise<Thread> {
+  const checkpoints = await foundIn(space, path)
+  const results = await Array.fromAsync(space.entries(`writes/${path}`), ({ key, value }) => {
+    return { key, pieces: piecesIn((value as unknown as WritesRow).writes) }
+  })
+  return { checkpoints, results }
 }
 
 async function foundIn(space: ClientSpace, path: string): Promise<Found[]> {
@@ -56,8 +122,8 @@ async function foundIn(space: ClientSpace, path: string): Promise<Found[]> {
   for await (const { key, value } of space.entries(`checkpoints/${path}`)) {
     const row = value as unknown as CheckpointRow
     const text = await unlessDeleted(readText(space, `parts/${path}`, row.state))
-    if (text === undefined) continue
-    const { values, metadata } = JSON.parse(text) as SavedState
+    // An incomplete checkpoint is pruned like any other.
+    const { values = [], metadata = ['json', '{}'] } = JSON.parse(text ?? '{}') as Partial<SavedState>
     const { counters_since_delta_snapshot: counters = {} } = JSON.parse(metadata[1]) as {
       readonly counters_since_delta_snapshot?: object
     }

@@ -49,12 +49,12 @@ test('a state of several megabytes is stored, and a letter between two parts sta
   expect(tuple?.pendingWrites?.map(([, , value]) => Number.parseInt(value as string))).toEqual([...Array(300).keys()])
   for await (const { key } of client.space(`graph-${spaces}`).entries('parts/'))
     it.node.space(`graph-${spaces}`).delete(key)
-  expect(await saver.getTuple(at('t'))).toBeUndefined()
+  await expect(saver.getTuple(at('t'))).rejects.toMatchObject({ code: 'checkpoint_incomplete' })
   await saver.deleteThread('t')
   expect(await Array.fromAsync(it.node.space(`graph-${spaces}`).entries())).toEqual([])
 })
 
-test('a checkpoint that lacks pieces, because another host pruned the thread meanwhile, does not hide the one before', async () => {
+test('[M47] reading a checkpoint that lacks pieces fails, and names the one before', async () => {
   const saver = saverOf()
   const space = client.space(`graph-${spaces}`)
   const checkpoint = { ...emptyCheckpoint(), id: uuid6(1), channel_values: { text: 'a short one' } }
@@ -63,7 +63,13 @@ test('a checkpoint that lacks pieces, because another host pruned the thread mea
   await saver.put(first, later, metadata, { text: 2 })
   expect((await saver.getTuple(at('t')))?.checkpoint.id).toBe(later.id)
   for await (const { key } of space.entries('parts/t/')) if (!key.includes('~')) await space.delete(key).durable
-  expect((await saver.getTuple(at('t')))?.checkpoint).toEqual(checkpoint)
+  const failure = { code: 'checkpoint_incomplete', details: { id: later.id, parent: checkpoint.id } }
+  await expect(saver.getTuple(at('t'))).rejects.toMatchObject(failure)
+  await expect(saver.getTuple(at('t', later.id))).rejects.toMatchObject(failure)
+  await expect(Array.fromAsync(saver.list(at('t')))).rejects.toMatchObject(failure)
+  expect((await saver.getTuple(first))?.checkpoint).toEqual(checkpoint)
+  await new SkeinSaver(space, { keep: 1 }).put(first, { ...checkpoint, id: uuid6(3) }, metadata, {})
+  expect(await Array.fromAsync(saver.list(at('t')))).toHaveLength(1)
 })
 
 test('names of any length and with any letters are kept apart', async () => {

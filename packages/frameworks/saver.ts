@@ -6,7 +6,7 @@
  * - `checkpoints/THREAD/NAMESPACE/ID`: newest first
  * - `writes/THREAD/NAMESPACE/ID/TASK/INDEX`: the results of a task, until the next checkpoint has them
  * - `parts/THREAD/DIGEST`: pieces of long texts, see large-values.ts
- * - `parts/THREAD/~unused/ID`: pieces that the next pruning deletes, see pruning.ts
+ * - `parts/THREAD/~unused-DIGEST`: marks a piece that a later pruning may delete, see pruning.ts
  * - `parts/THREAD/~ID`: there as long as nobody deletes the thread. It begins with the checkpoint `ID`, which shares no pieces with earlier ones
  */
 import {
@@ -26,13 +26,23 @@ import type {
   CheckpointMetadata,
   CheckpointPendingWrite,
   CheckpointTuple,
+  DeltaChannelHistory,
   PendingWrite,
   SerializerProtocol,
 } from '@langchain/langgraph-checkpoint'
 import { binaryString, fromBinaryString, fromUtf8 } from '../../src/base/bytes.ts'
 import { SkeinError } from '../../src/base/errors.ts'
 import type { ClientSpace, ClientTransaction, HoldOptions, Work } from '../client/index.ts'
-import { LongTexts, deleteAll, missingVersion, keyPath, piecesIn, readText, unlessDeleted } from './large-values.ts'
+import {
+  LongTexts,
+  deleteAll,
+  isMismatch,
+  missingVersion,
+  keyPath,
+  piecesIn,
+  readText,
+  unlessDeleted,
+} from './large-values.ts'
 import type { Check, StoredText } from './large-values.ts'
 import { prune } from './pruning.ts'
 import { beginTurn, type IfBusy, type Turn } from './turn.ts'
@@ -130,7 +140,7 @@ export class SkeinSaver extends BaseCheckpointSaver {
       return row && this.#tuple(row, config)
     }
     const prefix = `checkpoints/${await keyPath(thread, namespace)}`
-    // The newest one may lack pieces, if another host pruned or deleted the thread meanwhile. Then an earlier one counts.
+    // The newest one may be deleted while it is read. Then the newest of the others counts.
     for (const query of [{ prefix, limit: 1 }, { prefix }]) {
       for await (const row of this.#rows<CheckpointRow>(query)) {
         const tuple = await this.#tuple(row)
@@ -138,6 +148,22 @@ export class SkeinSaver extends BaseCheckpointSaver {
       }
     }
     return undefined
+  }
+
+  /** LangGraph takes a missing ancestor for the beginning of the thread. This fails with `checkpoint_incomplete` if a channel needs it. */
+  override async getDeltaChannelHistory(options: {
+    config: Config
+    channels: string[]
+  }): Promise<Record<string, DeltaChannelHistory>> {
+    let child: CheckpointTuple | undefined
+    const remaining = new Set(options.channels)
+    const getTuple = async (config: Config): Promise<CheckpointTuple | undefined> => {
+      const tuple = await this.getTuple(config)
+      if (child !== undefined && tuple === undefined) checkNotRebuilt(child, remaining)
+      for (const channel of Object.keys(tuple?.checkpoint.channel_values ?? {})) remaining.delete(channel)
+      return (child = tuple)
+    }
+    return super.getDeltaChannelHistory.call({ getTuple }, options)
   }
 
   async *list(config: Config, options: CheckpointListOptions = {}): AsyncGenerator<CheckpointTuple> {
@@ -342,9 +368,13 @@ export class SkeinSaver extends BaseCheckpointSaver {
     return JSON.parse(await this.#load(thread, state)) as SavedState
   }
 
-  /** Undefined if pieces are missing: then the thread was deleted while another host wrote this checkpoint. */
+  /** Undefined if the checkpoint was deleted while it was read. Fails with `checkpoint_incomplete` if it exists without all its pieces. */
   async #tuple(row: CheckpointRow, config?: Config): Promise<CheckpointTuple | undefined> {
-    return unlessDeleted(this.#wholeTuple(row, config))
+    const tuple = await unlessDeleted(this.#wholeTuple(row, config))
+    if (tuple !== undefined || (await this.#row(row)) === undefined) return tuple
+    const { thread, namespace, id, parent } = row
+    const what = `checkpoint ${id} of thread ${thread} refers to pieces that were deleted`
+    throw new SkeinError('checkpoint_incomplete', what, { thread, namespace, id, ...(parent && { parent }) })
   }
 
   async #wholeTuple(row: CheckpointRow, config: Config = configOf(row)): Promise<CheckpointTuple> {
@@ -432,12 +462,17 @@ function placeOf(config: Config): Omit<Place, 'id'> & { readonly id: string | un
   return { thread, namespace, id }
 }
 
-function missing(name: string): SkeinError {
-  return new SkeinError('invalid_argument', `the checkpointer needs a ${name}: { configurable: { ${name}: '...' } }`)
+/** Fails if one of the channels is rebuilt from the parent of `child`, which is gone. A channel without a counter began after it. */
+function checkNotRebuilt({ config, metadata }: CheckpointTuple, channels: ReadonlySet<string>): void {
+  const channel = Object.keys(metadata?.counters_since_delta_snapshot ?? {}).find((name) => channels.has(name))
+  if (channel === undefined) return
+  const { thread, namespace, id } = placeOf(config)
+  const what = `channel ${channel} of thread ${thread} is rebuilt from checkpoints before ${id}, which were deleted`
+  throw new SkeinError('checkpoint_incomplete', what, { thread, namespace, id, channel })
 }
 
-function isMismatch(error: unknown): boolean {
-  return error instanceof SkeinError && error.code === 'version_mismatch'
+function missing(name: string): SkeinError {
+  return new SkeinError('invalid_argument', `the checkpointer needs a ${name}: { configurable: { ${name}: '...' } }`)
 }
 
 /** Keeps the newest members. */

@@ -3,7 +3,7 @@ import type { Fields } from '../../src/base/value.ts'
 import { compareUtf8 } from '../../src/base/bytes.ts'
 import { PageItems } from '../../src/base/page-items.ts'
 import { record } from '../../src/crdt/types/record.ts'
-import { declareRules } from '../../src/conflicts/rule-set.ts'
+import { declareRules, defaultRules } from '../../src/conflicts/rule-set.ts'
 import type { CellSibling } from '../../src/crdt/handles/access.ts'
 import { authorsEntry, authorsIn, isUnconfirmed, type Authors } from './authors.ts'
 import { entryOf, filePrefix, keyOfText, memoryIn, memoryPrefix, prefixOf, memoryRecord } from './layout.ts'
@@ -38,6 +38,7 @@ const markMs = 365 * 86_400_000
 
 /** Two corrections of one memory are a conflict. The first correction of a space declares this, unless the space has rules of its own. */
 const corrections = declareRules([
+  ...defaultRules,
   { rule: 'unique', name: 'corrections', prefix: memoryPrefix, field: 'replaces', severity: 'low' },
 ])
 

@@ -103,6 +103,7 @@ export const memoryOperations = [
       'too_large',
       'too_deep',
       'entry_held',
+      'constraint_violation',
       'idempotency_conflict',
       'busy',
       'store_full',

@@ -58,7 +58,7 @@ export class GitHubIssues {
 
   async compare(): Promise<void> {
     try {
-      await this.#space.claim('github').acquire(compareEveryMs).durable
+      await this.#space.claim('rate/skein:github').acquire(compareEveryMs).durable
     } catch (error) {
       if (error instanceof SkeinError && error.code === 'claim_held') return
       throw error

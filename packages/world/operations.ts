@@ -139,7 +139,16 @@ export const driftOperations = [
     right: 'checked-inside',
     parameters: object({ space: text, task: taskId }),
     answer: taskView,
-    codes: ['invalid_key', 'invalid_value', 'too_large', 'entry_held', 'store_full', 'store_failed', 'not_found'],
+    codes: [
+      'invalid_key',
+      'invalid_value',
+      'too_large',
+      'entry_held',
+      'constraint_violation',
+      'store_full',
+      'store_failed',
+      'not_found',
+    ],
     run: async (service, caller, args) => jsonOf(await lookAtTask(service, caller, args)),
   }),
 ]

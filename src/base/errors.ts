@@ -24,7 +24,7 @@ const rows = {
     action: 'Use a method that the header `Allow` lists.',
   },
   invalid_key: {
-    meaning: 'An entry key, space name or agent name is empty, too long, or not well-formed Unicode.',
+    meaning: 'An entry key, space name or agent name is empty, too long, reserved, or not well-formed Unicode.',
     action: 'Use another name; docs/reference/limits.md has the lengths.',
   },
   invalid_value: {
@@ -376,6 +376,12 @@ const rows = {
       'The log of this node does not reach back to that time, or a value of then was overwritten and is no longer kept.',
     action: 'Ask for a later time, or ask a node that keeps its log for longer (`keepMs`).',
   },
+  checkpoint_incomplete: {
+    meaning:
+      'A checkpoint of LangGraph refers to pieces of long values that were deleted: with its thread, or by a pruning that did not know of its host. Or a `DeltaChannel` is rebuilt from checkpoints that were deleted.',
+    action:
+      'Resume an earlier checkpoint by its id, or delete the thread. `details.parent` names the one before, or `details.channel` the channel.',
+  },
   unknown_conflict: {
     meaning: 'The space has no conflict with that id.',
     action: 'List the conflicts. One that another node found may not have arrived yet.',
@@ -399,6 +405,11 @@ const rows = {
     meaning: "A rule's own function threw, timed out or gave no answer. It is no longer called.",
     state: 'the write was applied, without the check by this rule',
     action: 'Fix the function, register it under a higher version, and declare the rules with that version.',
+  },
+  constraint_violation: {
+    meaning: 'The write would break a `unique`, `reference`, `bound` or `schema` rule on the data that this node has.',
+    action:
+      'Change the write, or change both entries in one transaction. Programs find `rule`, `key` and `other` in the details.',
   },
   entry_held: {
     meaning: 'An open conflict blocks writes to the entry at this node.',

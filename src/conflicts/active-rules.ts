@@ -1,25 +1,30 @@
-/** The rules of one space, and everything that evaluating them needs: custom functions, and sums over many entries. */
+/** The rules of one space, and everything that evaluating them needs: the custom functions. */
 import { equalBytes } from '../base/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
-import type { Delta } from '../crdt/delta.ts'
 import type { Space } from '../replica/space.ts'
 import { rulesKey } from './keys.ts'
 import type { ConflictRule, Values } from './rules/rule.ts'
-import { isSameSet, lostRulesIn, noRules, rulesIn, rulesType, type LostRuleSet, type RuleSet } from './rule-set.ts'
+import {
+  isSameSet,
+  defaultRuleSet,
+  lostRulesIn,
+  rulesIn,
+  rulesType,
+  type LostRuleSet,
+  type RuleSet,
+} from './rule-set.ts'
 import { custom, functionOf, type CustomFunctions, type Meeting } from './rules/custom.ts'
-import { totalsOf, type Total } from './find/totals.ts'
 
-export class ActiveRules implements Pick<Required<Values>, 'total' | 'custom'> {
+export class ActiveRules implements Pick<Required<Values>, 'custom'> {
   readonly #space: Space
   readonly #functions: CustomFunctions | undefined
   readonly #failed: (error: SkeinError) => void
   /** Rules whose function failed here. They are not evaluated until other rules are declared, so that replication continues. */
   readonly #suspended = new Set<string>()
-  set: RuleSet = noRules
+  set: RuleSet = defaultRuleSet
   /** Rule sets that lost to `set`, and that this node has reported. */
   lost: readonly LostRuleSet[]
-  totals: readonly Total[] = []
-  /** Comparisons that were left out, because a function or a sum was not available. */
+  /** Comparisons that were left out, because a function was not available. */
   missed: number = 0
 
   constructor(space: Space, functions: CustomFunctions | undefined, failed: (error: SkeinError) => void) {
@@ -33,23 +38,13 @@ export class ActiveRules implements Pick<Required<Values>, 'total' | 'custom'> {
     return this.#space.entry(rulesKey).cells(rulesType.id)
   }
 
-  get uncounted(): readonly Total[] {
-    return this.totals.filter(({ isComplete }) => !isComplete)
-  }
-
   /** Reads the rules again. Returns whether they have changed. */
   refresh(): boolean {
     const rules = rulesIn(this.#cells)
     if (equalBytes(rules.bytes, this.set.bytes)) return false
     this.set = rules
     this.#suspended.clear()
-    this.restartTotals()
     return true
-  }
-
-  /** Forgets all sums. They are known again once the entries of all `uncounted` sums were counted. */
-  restartTotals(): void {
-    this.totals = totalsOf(this.set.rules)
   }
 
   /** Returns the rule sets that lost to concurrent ones since the last call. */
@@ -68,30 +63,12 @@ export class ActiveRules implements Pick<Required<Values>, 'total' | 'custom'> {
   }
 
   get notEvaluated(): readonly string[] {
-    const silent = this.set.rules.filter(
-      (rule) =>
-        this.#suspended.has(rule.name) ||
-        !this.#hasFunction(rule) ||
-        this.totals.some((total) => total.rule === rule && total.isOver),
-    )
+    const silent = this.set.rules.filter((rule) => this.#suspended.has(rule.name) || !this.#hasFunction(rule))
     return [...this.set.notEvaluated, ...silent.map(({ name }) => name)]
   }
 
   #hasFunction(rule: ConflictRule): boolean {
     return rule.kind !== custom || this.#functions?.has(...functionOf(rule)) === true
-  }
-
-  count({ writes, clears }: Delta): void {
-    if (this.totals.length === 0) return
-    for (const { key } of [...clears, ...writes]) {
-      for (const total of this.totals) total.count(this.#space.entry(key))
-    }
-  }
-
-  total(rule: ConflictRule): number | undefined {
-    const sum = this.totals.find((total) => total.rule === rule)?.sum
-    if (sum === undefined) this.missed++
-    return sum
   }
 
   custom(rule: ConflictRule, meetingsOf: () => readonly (Meeting | undefined)[]): readonly (boolean | undefined)[] {

@@ -8,6 +8,7 @@ import { limits } from '../base/limits.ts'
 import type { Reader } from '../base/msgpack.ts'
 import { covers } from '../crdt/dot.ts'
 import { refusalOf } from './decide/conflict-jobs.ts'
+import { disputedCells } from './decide/dispute.ts'
 import { Rotation, placeOf } from '../tasks/rotation.ts'
 import type { Purge } from '../replica/purge-record.ts'
 import type { Replica } from '../replica/replica.ts'
@@ -19,12 +20,15 @@ import type { Finding } from './record/finding.ts'
 import type { Findings } from './record/findings.ts'
 import { isQuestion, taskOf } from './decide/questions.ts'
 import type { SpaceCases } from './decide/space-cases.ts'
+import { ruleKind } from './rules/all-rules.ts'
 import { lastOf, threadId } from './record/thread.ts'
 
 /** How long the list of holders is reused. In a storm there are too many findings to read it for each. */
 const holdersMs = 250
 /** How long to wait after the replica has refused to write cases. */
 const retryMs = 1_000
+/** A violation waits this long for the next deltas of a catch-up, which may end it. Untuned. */
+const catchUpMs = 250
 /** Bytes of findings that go into one delta. A guess: half of what fits. */
 const bytesAtOnce = 400_000
 /** The agent in the deltas that write cases. */
@@ -74,7 +78,10 @@ export class CaseWriter {
   add(finding: Finding, isAlone: boolean, hasDeleted: boolean, nowMs: number): void {
     const { id } = finding
     const findings = this.#findings
-    if (!findings.has(id)) this.#rotation.add(id, isAlone ? 0 : this.#place(id, nowMs), nowMs)
+    const kind = ruleKind(finding.head.kind)
+    const mayEnd = !isAlone && kind?.invariant !== undefined && kind.actsOutside !== true
+    if (!findings.has(id))
+      this.#rotation.add(id, isAlone ? 0 : this.#place(id, nowMs), mayEnd ? nowMs + catchUpMs : nowMs)
     findings.add(finding, hasDeleted)
   }
 
@@ -168,7 +175,8 @@ export class CaseWriter {
     const { target, branches } = known
     const isOfTarget = ({ key, type, path, act }: BranchPart): boolean =>
       act === 'put' && key === target?.key && type === target.type && path === target.path
-    return branches.every(({ parts }) => parts.every(isOfTarget)) ? known : undefined
+    const isOnlyDispute = disputedCells(known).every(({ path }) => path === target?.path)
+    return isOnlyDispute && branches.every(({ parts }) => parts.every(isOfTarget)) ? known : undefined
   }
 
   /** How many nodes come before this one in writing a case. */

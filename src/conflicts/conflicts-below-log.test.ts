@@ -42,7 +42,7 @@ describe('below the log', () => {
     const found = meet(history, left, right)
     expect(found.map(({ kind, subject }) => `${kind} ${JSON.stringify(subject)}`).sort()).toEqual([
       'claim ["task"]',
-      'field ["k",2,["a"]]',
+      'field ["k",2,[]]',
     ])
     const [again, one, two] = apart()
     set('k', { a: 1 })(one)
@@ -131,7 +131,11 @@ describe('below the log', () => {
     history.heal()
     set('job', { status: 'doing', by: 'left', at: 1 })(left)
     set('job', { status: 'doing', by: 'right', at: 2 })(right)
-    expect(hearAfterPruning(history, left, right)).toMatchObject([{ kind: 'custom', subject: ['job'] }])
+    const found = hearAfterPruning(history, left, right).sort((a, b) => a.kind.localeCompare(b.kind))
+    expect(found).toMatchObject([
+      { kind: 'custom', subject: ['job'] },
+      { kind: 'unchecked', subject: ['custom'] },
+    ])
     expect(right.failures).toEqual([])
   })
 
@@ -184,7 +188,7 @@ describe('changes that are no longer in any log', () => {
     ])
     expect(history.sites.map(({ conflicts, space }) => conflicts.of(space).stats.missed)).toEqual([0, 0])
     const [silent, , again] = longAgo(rules, refund('re_51', 10, 'ada'))
-    refund('re_77', 99, 'ada')(again)
+    refund('re_51', 99, 'cyd')(again)
     silent.heal()
     expect(again.all()).toEqual([])
   })

@@ -17,6 +17,8 @@ import type { Conflict } from './decide/evidence.ts'
 import type { RuleDeclaration } from './rule-set.ts'
 import { caseKey } from './keys.ts'
 import { conflictsOf, storyOf } from '../../test/conflicts/conflicts.test-model.ts'
+import { hiddenWrites } from '../../test/conflicts/later-writes.test-model.ts'
+import { invariantDifferences, isInvariant } from '../../test/conflicts/invariants.test-model.ts'
 import { History, type Site } from '../../test/conflicts/conflicts.test-kit.ts'
 
 const rules: readonly RuleDeclaration[] = [
@@ -235,12 +237,18 @@ function round(history: History, chance: Prng, resolves: boolean, work: (site: S
 function differences(history: History): string[] {
   const wrong: string[] = []
   const [first] = history.sites as [Site, Site, Site]
-  const expected = conflictsOf(first.space.id, history.written, rules)
+  const expected = conflictsOf(
+    first.space.id,
+    history.written,
+    rules.filter((rule) => !isInvariant(rule)),
+  )
+  wrong.push(...invariantDifferences(first, history.written, rules))
   const roots = new Set(history.sites.map(({ space }) => [...space.tree.root].join(' ')))
   if (roots.size > 1) wrong.push('the roots differ')
-  const ids = first.ids()
+  wrong.push(...hiddenWrites(first.space, history.written))
+  const ids = first.all().flatMap(({ id, kind }) => (isInvariant({ rule: kind }) ? [] : [id]))
   for (const id of ids) if (!expected.has(id)) wrong.push(`${id} is raised and is none`)
-  for (const [id, { branches, unnamed, isOpen, about }] of expected) {
+  for (const [id, { branches, isOpen, about }] of expected) {
     const conflict = first.conflicts.cases(first.space).evidence(id, history.nowMs)
     if (conflict === undefined) {
       wrong.push(`${about} ${id} with ${[...branches].map(short).join(' ')} is missing`)
@@ -249,7 +257,7 @@ function differences(history: History): string[] {
     const names = conflict.branches.map(({ dot }) => dotName(dot))
     for (const name of names) if (!branches.has(name)) wrong.push(`${conflict.rule} ${id}: ${short(name)} is no branch`)
     for (const name of branches)
-      if (!names.includes(name) && !unnamed.has(name)) wrong.push(`${conflict.rule} ${id}: ${short(name)} is lacking`)
+      if (!names.includes(name)) wrong.push(`${conflict.rule} ${id}: ${short(name)} is lacking`)
     if ((conflict.state === 'open') !== isOpen) wrong.push(`${conflict.rule} ${id} is ${conflict.state}`)
     const cells = first.space.entry(caseKey(id)).cells(caseType.id)
     if (isOver(cells) === isOpen) wrong.push(`${conflict.rule} ${id} is over at one glance, and open at another`)

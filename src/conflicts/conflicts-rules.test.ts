@@ -112,6 +112,7 @@ const stories: readonly Story[] = [
     right: set('refund-order-1', { back: 30, receipt: 're_2' }),
     pick: 'left',
     read: [['refund-order-1', record]],
+    after: set('refund-order-1', { back: 30, receipt: 're_1' }),
     silent: [set('refund-order-1', { receipt: 're_1' }), set('refund-order-2', { receipt: 're_2' })],
   },
   {
@@ -320,7 +321,10 @@ function play(story: Story): string {
 
 describe('rules', () => {
   test('[M2] every rule raises and settles its conflict as in the stored stories', async () => {
-    expect(stories.map(({ rule }) => rule.rule).sort()).toEqual(ruleKinds.map(({ name }) => name).sort())
+    // A detector works outside of the pure core: see src/node/conflicts/detection.test.ts.
+    expect([...stories.map(({ rule }) => rule.rule), 'meaning'].sort()).toEqual(
+      ruleKinds.map(({ name }) => name).sort(),
+    )
     await expect(`${stories.map(play).join('\n\n')}\n`).toMatchFileSnapshot('conflicts.stories.txt')
   })
 
@@ -349,7 +353,6 @@ test('outdated fences and replaced receipts are found even if only one node writ
   const rules = [
     { rule: 'fence', field: 'under' },
     { rule: 'effect', prefix: 'refund-', receipt: 'receipt', overwritten: true },
-    { rule: 'effect', name: 'apart', receipt: 'receipt' },
   ]
   const [history, site] = begin({ rule: rules[0] as (typeof rules)[0] })
   site.declare(rules, 2)
@@ -360,7 +363,6 @@ test('outdated fences and replaced receipts are found even if only one node writ
     if (fence < 3) site.write('task-1', claim, 'release', { fence })
   }
   set('result-1', { under: { 'task-1': 3 } })(site)
-  pay('ada', 're_1')
   pay('ada', 're_2')
   pay('ben', 're_2')
   history.heal()
@@ -388,7 +390,7 @@ test('outdated fences and replaced receipts are found even if only one node writ
   }
   pay('eve', 're_9')
   expect(site.open().map((conflict) => conflict.summary)).toEqual([
-    summary.replace('ben', 'eve').replace('after ada', 'after ada and ben'),
+    summary.replace('ben', 'eve').replace('after ada', 'after ben and ada'),
   ])
 })
 
@@ -450,13 +452,13 @@ describe('writers that came to the same value cause no open conflict', () => {
     expect(one.write('t', record, 'set', { fields: { note: 'on' } })).toBe(state === 'settled' || rule !== transition)
   })
 
-  test('a later write over both values is no agreement', () => {
+  test('a later write over both values is no agreement, and closes the case as overwritten', () => {
     const [history, one, other, third] = begin({ rule: field, before: status('todo') })
     status('doing')(one)
     status('done')(other)
     history.exchange()
     status('done')(third)
     history.heal()
-    expect(third.all().map(({ state }) => state)).toEqual(['open'])
+    expect(third.all()).toMatchObject([{ state: 'settled', decisions: [{ agent: 'policy:evidence' }] }])
   })
 })

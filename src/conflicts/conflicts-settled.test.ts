@@ -32,7 +32,8 @@ test('[M5] the operations of a decision change held entries in the same delta', 
   history.heal()
   const [{ id, takesPick, takesValue }] = third.all() as [Conflict]
   expect({ takesPick, takesValue }).toEqual({ takesPick: false, takesValue: false })
-  expect(third.write('stock', counter, 'incr', { by: 2 })).toBe(false)
+  expect(third.write('stock', counter, 'incr', { by: -1 })).toBe(false)
+  expect(third.refused?.code).toBe('entry_held')
   const more = { key: 'stock', type: 'counter', op: 'incr', by: 2 }
   const wrong: readonly (readonly [string, unknown])[] = [
     ['invalid_argument', []],
@@ -258,10 +259,7 @@ test('[M6] picking a result raises no conflict of the rules fence and stale', ()
   history.heal()
   expect(third.read('result-1', record)).toEqual({ under: { 'task-1': 1 }, basedOn: { 'plan-1': version } })
   for (const site of history.sites) {
-    expect(site.all().map(({ rule, state }) => [rule, state])).toEqual([
-      ['field', 'settled'],
-      ['field', 'settled'],
-    ])
+    expect(site.all().map(({ rule, state }) => [rule, state])).toEqual([['field', 'settled']])
   }
 })
 

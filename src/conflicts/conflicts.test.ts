@@ -11,14 +11,13 @@ import { versionOf } from '../crdt/version.ts'
 import { caseId, type Case } from './record/case.ts'
 import type { Choice } from './record/choice.ts'
 import type { Conflict } from './decide/evidence.ts'
-import { declareRules, rulesType, type RuleSet } from './rule-set.ts'
+import { defaultRuleSet, declareRules, rulesType, type RuleSet } from './rule-set.ts'
 import { rulesKey } from './keys.ts'
 import type { TypeOperation } from '../crdt/type.ts'
 import { findingRows } from './conflicts.ts'
 import { History, begin, clash, fieldRule, remove, set } from '../../test/conflicts/conflicts.test-kit.ts'
 import type { Beginning, Site, Work } from '../../test/conflicts/conflicts.test-kit.ts'
 import { beginPurge, purgeLog } from '../replica/purge.ts'
-import { entryKeyOf, spaceRange, table } from '../replica/row-keys.ts'
 import type { Space } from '../replica/space.ts'
 
 describe('findings', () => {
@@ -134,7 +133,9 @@ describe('findings', () => {
     left.settle(conflict.id, { kind: 'write', value: 'settled' })
     set('k', { a: 'late' })(right)
     history.heal()
-    expect(left.open()).toMatchObject([{ id: conflict.id, more: false }])
+    expect(left.all()).toMatchObject([{ id: conflict.id, more: false }])
+    expect(left.all()[0]?.branches.flatMap(({ did }) => did.map(({ value }) => value))).toContain('late')
+    expect(left.read('k', record)).toEqual({ a: 'late' })
   })
 
   test('[M8] a branch without room in the case reopens it after a concurrent decision', () => {
@@ -206,6 +207,7 @@ describe('a bound over all entries under a prefix', () => {
     history.heal()
     expect(left.ids()).toEqual([])
     spend('spent-a', 1)(left)
+    history.heal()
     spend('spent-c', 6)(left)
     spend('spent-d', 2)(right)
     history.heal()
@@ -215,42 +217,19 @@ describe('a bound over all entries under a prefix', () => {
     expect(right.all()).toEqual(left.all())
   })
 
-  test('[M2] the sum is correct after a restart, even if entries change while they are counted', () => {
+  test('[M2] the sum is correct after a restart', () => {
     const [history, left, right, third] = begin(budget)
     spend('spent-0', 5)(third)
     spend('spent-1', 5)(third)
     history.exchange()
     counted(history)
     left.restart()
-    const [total] = left.conflicts.of(left.space).rules.uncounted
-    if (total === undefined) throw new Error('nothing is to be counted')
-    left.commit()
-    const listed = left.rows
-      .list(spaceRange(table.entry, left.space.number))
-      .map(([rowKey, row]) => left.space.entries.fromRow(entryKeyOf(rowKey), row))
     left.remove('spent-1')
-    for (const entry of listed) total.countListed(entry)
-    expect(total.sum).toBeUndefined()
-    total.complete()
-    expect(total.sum).toBe(5)
     right.remove('spent-1')
     spend('spent-2', 3)(left)
     spend('spent-3', 3)(right)
     history.heal()
     expect(left.open()).toHaveLength(1)
-  })
-
-  test('[M8] a bound over too many entries is listed as not evaluated', () => {
-    const [history, left] = begin(budget)
-    counted(history)
-    const steps = Array.from(
-      { length: limits.totalledEntries + 1 },
-      (_, at) => [`spent-${at}`, register, 'set', { value: 1 }] as const,
-    )
-    left.transact('agent-a', steps.slice(1))
-    expect(left.conflicts.of(left.space).stats.notEvaluated).toEqual([])
-    left.transact('agent-a', steps.slice(0, 1))
-    expect(left.conflicts.of(left.space).stats.notEvaluated).toEqual(['bound'])
   })
 })
 
@@ -495,7 +474,7 @@ describe('decisions', () => {
     const [conflict] = left.all() as [Conflict]
     expect(conflict).toMatchObject({ takesPick: false, takesValue: false })
     const branch = (conflict.branches[0] as Conflict['branches'][number]).dot
-    expect(() => left.settle(conflict.id, { kind: 'pick', branch })).toThrow('write operations')
+    expect(() => left.settle(conflict.id, { kind: 'pick', branch })).toThrow('decide with operations')
     expect(left.open()).toHaveLength(1)
   })
 
@@ -622,10 +601,10 @@ describe('decisions', () => {
       set('k', Object.fromEntries(Array.from({ length: 200 }, (_, i) => [`f${i}`, at])))(left)
     set('k', Object.fromEntries(Array.from({ length: 200 }, (_, i) => [`f${i}`, 'x'])))(right)
     left.takeAll(right)
-    expect(left.conflicts.cases(left.space).pending.length).toBeGreaterThan(100)
+    expect(left.conflicts.cases(left.space).pending).toHaveLength(1)
     expect(left.conflicts.of(left.space).stats.missed).toBeGreaterThan(0)
     history.heal()
-    expect(right.all().length).toBeGreaterThan(100)
+    expect(right.open()).toMatchObject([{ keys: ['k'], more: true }])
   })
 
   test('[M6] different concurrent decisions reopen a case, and equal ones do not', () => {
@@ -831,7 +810,7 @@ describe('declaring rules', () => {
     for (const value of [1, 'rules', { version: 'x' }, { version: 1e9, rules: 'none' }]) {
       third.transact('faulty', [[rulesKey, rulesType, 'declare', { set: { bytes: encodeValue(value) } as RuleSet }]])
       history.heal()
-      expect(left.conflicts.of(left.space).rules.set.rules).toEqual([])
+      expect(left.conflicts.of(left.space).rules.set).toBe(defaultRuleSet)
     }
   })
 })

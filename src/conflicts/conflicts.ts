@@ -13,6 +13,7 @@ import type { Space } from '../replica/space.ts'
 import { Audit } from './record/audit.ts'
 import type { ConflictEvent } from './record/case-events.ts'
 import { ConflictJobs, noAbilities, type Abilities, type ConflictJob } from './decide/conflict-jobs.ts'
+import { pendingGroupPrefix } from './meaning/pending-groups.ts'
 import { heldRowPrefix } from './record/held-entries.ts'
 import type { CustomFunctions } from './rules/custom.ts'
 import type { SpaceCases } from './decide/space-cases.ts'
@@ -42,11 +43,17 @@ export type WorkflowEvent =
   | { readonly kind: 'job'; readonly job: ConflictJob; readonly batch: number }
   /** The space has tasks for resolvers or actions. It is said again and again. */
   | { readonly kind: 'outside'; readonly space: Space }
-  /** Call `jobs.look` for every case of the space: a snapshot was merged, or the policies have changed. */
+  /** The space has groups of entries that wait for a detector of this node. */
+  | { readonly kind: 'detect'; readonly space: Space }
+  /**
+   * Call `jobs.look` for every case of the space: a snapshot was merged, or the policies have changed. Also run the
+   * scans that `space.indexes` asks for.
+   */
   | { readonly kind: 'survey'; readonly space: Space }
 
 /** The rows that `Conflicts.load` takes. */
 export const findingRows: RowRange = prefixRange(localKey('finding/'))
+export const pendingGroupRows: RowRange = prefixRange(pendingGroupPrefix)
 
 /** During a storm: how often to check whether the last cases are on disk and were sent, and the longest wait for that. */
 const paceMs = 5
@@ -55,6 +62,7 @@ const longestWaitMs = 1_000
 export class Conflicts {
   readonly #config: ConflictsConfig
   readonly #spaces = new Map<Space, SpaceConflicts>()
+  readonly #toRepair = new Set<Space>()
   #spacesVersion = -1
   #wakeAt = Infinity
   /** The batch and time of the last delta that was full of cases. */
@@ -86,7 +94,14 @@ export class Conflicts {
     let conflicts = this.#spaces.get(space)
     if (conflicts === undefined) {
       const { audit, jobs } = this
-      conflicts = new SpaceConflicts({ ...this.#config, space, audit, jobs, wake: (atMs) => this.#wake(atMs) })
+      conflicts = new SpaceConflicts({
+        ...this.#config,
+        space,
+        audit,
+        jobs,
+        wake: (atMs) => this.#wake(atMs),
+        needsRepair: () => this.#toRepair.add(space),
+      })
       this.#spaces.set(space, conflicts)
     }
     return conflicts
@@ -94,6 +109,11 @@ export class Conflicts {
 
   cases(space: Space): SpaceCases {
     return this.of(space).cases
+  }
+
+  /** The other living members that hold a space. */
+  holders(space: Space): readonly string[] {
+    return this.#config.holders(space)
   }
 
   #wake(atMs: number): void {
@@ -108,10 +128,16 @@ export class Conflicts {
     const space = this.#config.replica.find(name)
     // The node stopped after the space was deleted, and before its rows were.
     if (space?.generation !== generation) return void this.#config.replica.keep(key.slice(), undefined)
-    const { held, writer } = this.of(space)
+    const { held, writer, groups } = this.of(space)
+    if (equalBytes(key.subarray(0, pendingGroupPrefix.length), pendingGroupPrefix)) return groups.load(reader)
     const isHeld = equalBytes(key.subarray(0, heldRowPrefix.length), heldRowPrefix)
     if (!isHeld) writer.load(key, reader)
     if (!isHeld || held.load(reader)) this.#wake(-Infinity)
+  }
+
+  /** Call this when the node has loaded its rows, before any space changes: from here on their indexes are maintained. */
+  start(): void {
+    for (const space of this.#config.replica.spaces) this.of(space)
   }
 
   applied(event: Applied, nowMs: number): void {
@@ -122,15 +148,33 @@ export class Conflicts {
     this.#spaces.get(space)?.merged(nowMs)
   }
 
-  /** Throws `entry_held` if a program's change concerns an entry that an open conflict holds. */
+  /**
+   * Throws `entry_held` if a program's change concerns an entry that an open conflict holds, unless the change ends the
+   * violation behind that conflict. Throws `constraint_violation` if it breaks an invariant.
+   */
   admit(space: Space, change: ChangeSet): void {
-    const { held } = this.of(space)
-    if (held.size === 0) return
-    for (const { entry } of change.touched()) {
+    const { held, invariants } = this.of(space)
+    const admission = invariants.admission(change)
+    if (admission?.recordsEffect === true) return
+    for (const { entry } of held.size === 0 ? [] : change.touched()) {
       const { key } = entry
-      const id = held.holderOf(key)
+      const id = held.holderOf(key, (known) => admission?.repairs(known) === true)
       if (id === undefined) continue
       throw new SkeinError('entry_held', `${key} is held until conflict ${id} is settled`, { key, conflict: id })
+    }
+    if (admission?.error !== undefined) throw admission.error
+  }
+
+  get needsRepair(): boolean {
+    return this.#toRepair.size > 0
+  }
+
+  /** Call this at the end of each step, before anything reads the replica. See `DecisionRepairs`. */
+  repair(wallMs: number): void {
+    for (const space of this.#toRepair) {
+      const repairs = space.deleted ? undefined : this.of(space).repairs
+      repairs?.write(wallMs)
+      if (repairs?.isPending !== true) this.#toRepair.delete(space)
     }
   }
 
@@ -157,7 +201,7 @@ export class Conflicts {
     let next = mustWait ? nowMs + paceMs : Infinity
     for (const conflicts of this.#spaces.values()) {
       if (conflicts.write(nowMs, wallMs, mustWait)) this.#full = { batch: this.#config.replica.batch, atMs: nowMs }
-      if (!mustWait) next = Math.min(next, conflicts.writer.wakeAt)
+      if (!mustWait) next = Math.min(next, conflicts.writer.wakeAt, conflicts.invariants.wakeAt(nowMs))
     }
     this.#wakeAt = next
   }

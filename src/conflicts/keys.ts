@@ -3,6 +3,7 @@ import type { TypeId } from '../crdt/merge-cell.ts'
 
 export const rulesKey = '\u0000rules'
 export const casePrefix = '\u0000case/'
+export const rescuedPrefix = '\u0000rescued/'
 const queuePrefix = '\u0000queue/'
 const threadPrefix = '\u0000thread/'
 
@@ -29,13 +30,22 @@ export function threadKey(id: string): string {
   return threadPrefix + id
 }
 
+/** The agent that closes cases which have ended, and retracts decided values that a later write replaces. */
+export const evidenceAgent = 'policy:evidence'
+/** The agent that restores a value after two decisions have each removed the pick of the other. */
+export const restoreAgent = 'policy:restore'
+/** The reason of a restoration whose case is open again. Such a value raises no further conflict. */
+export const reopenedReason = 'two decisions picked different sides'
+
 /** These types are not in the table of types. A version that does not know them keeps their cells unchanged. */
 export const systemTypes: {
   readonly rules: TypeId
   readonly case: TypeId
   readonly queue: TypeId
+  readonly rescued: TypeId
 } = {
   rules: 200,
   case: 201,
   queue: 202,
+  rescued: 209,
 }

@@ -12,12 +12,15 @@ import type { Cells, CrdtType } from '../crdt/type.ts'
 import { checkWorkflow, noWorkflow, ruleName, workflowIn } from './decide/policy.ts'
 import type { Workflow, WorkflowDeclaration } from './decide/policy.ts'
 import { belowLog } from './find/below-log.ts'
+import { unchecked } from './find/unchecked.ts'
+import { deletedSpace } from './record/rescued.ts'
 import { deciders, safeOutcomes, severities } from './rules/rule.ts'
 import type { ConflictRule, Decider, SafeOutcome, Severity } from './rules/rule.ts'
+import { raised } from './rules/meaning.ts'
 import { question } from './rules/question.ts'
 import { ruleKind, ruleKinds } from './rules/all-rules.ts'
-import { invalidSetting, type RuleSettings } from './rules/settings.ts'
-import { check, fitting, object, oneOf, text } from '../base/schema.ts'
+import { invalidSetting, someText, type RuleSettings } from './rules/settings.ts'
+import { check, fitting, listOf, object, oneOf, text } from '../base/schema.ts'
 import { systemTypes } from './keys.ts'
 
 /** A rule as it is declared: its kind, with the settings of every rule and those of the kind. */
@@ -27,6 +30,8 @@ export interface RuleDeclaration {
   readonly name?: string
   /** The rule watches only entries whose keys begin with this prefix. */
   readonly prefix?: string
+  /** The rule ignores entries whose keys begin with one of these prefixes. */
+  readonly except?: readonly string[]
   readonly severity?: Severity
   readonly safe?: SafeOutcome
   readonly decides?: Decider
@@ -34,7 +39,7 @@ export interface RuleDeclaration {
 }
 
 export interface RuleSet {
-  /** 0 if no rules were declared. */
+  /** 0 if no rules were declared, so that the default rules apply. */
   readonly version: number
   readonly rules: readonly ConflictRule[]
   /** Names of rules that only a newer version can evaluate. */
@@ -53,15 +58,27 @@ const common = {
   rule: oneOf(ruleKinds.map(({ name }) => name)),
   name: ruleName,
   'prefix?': text,
+  'except?': listOf(someText),
   'severity?': oneOf(severities),
   'safe?': oneOf(safeOutcomes),
   'decides?': oneOf(deciders),
 }
 const commonSettings = object(common)
 
-export const noRules: RuleSet = {
+/** Skein's own records under these prefixes are written concurrently by design, and their readers settle that. */
+const managedPrefixes = ['task/', 'seen/', 'rate/', 'memory/', 'writes/', 'history/ran/']
+
+/**
+ * The rules of a space that declares none. They report lost updates at low severity, and block no write. Declared rules
+ * replace them: include these to keep them.
+ */
+export const defaultRules: readonly RuleDeclaration[] = ['field', 'delete', 'claim', 'text'].map((rule) =>
+  Object.freeze({ rule, severity: 'low', except: managedPrefixes }),
+)
+
+export const defaultRuleSet: RuleSet = {
   version: 0,
-  rules: [],
+  rules: defaultRules.flatMap((rule) => ruleOf(rule.rule, { ...(rule as RuleSettings), name: rule.rule }) ?? []),
   notEvaluated: [],
   workflow: noWorkflow,
   bytes: new Uint8Array(0),
@@ -85,6 +102,7 @@ export function declareRules(declared: unknown, version: unknown = 1, beside: Wo
     const schema = object({ ...common, ...kind.settings })
     check(schema, given)
     if (names.has(given.name)) throw invalidSetting(`name ${given.name}`, 'different for each rule')
+    if (given.name === raised.name) throw invalidSetting('name', `different from ${raised.name}, which is reserved`)
     names.add(given.name)
     const defined = Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined))
     // Decoding makes sure that the settings checked are those stored.
@@ -95,7 +113,10 @@ export function declareRules(declared: unknown, version: unknown = 1, beside: Wo
     const settings: RuleSettings = { ...stored, judged: kind.version }
     return settings
   })
-  const workflow = checkWorkflow(beside, names.add(belowLog.name).add(question.name))
+  const workflow = checkWorkflow(
+    beside,
+    names.add(belowLog.name).add(deletedSpace.name).add(unchecked.name).add(question.name).add(raised.name),
+  )
   const bytes = encodeValue({ version: version as number, rules, ...(workflow !== undefined && { workflow }) })
   if (bytes.length > limits.rulesBytes) {
     throw new SkeinError('too_large', `rules of ${bytes.length} bytes are over the limit`, { limit: limits.rulesBytes })
@@ -118,7 +139,7 @@ function withoutJudged({ bytes }: RuleSet): Uint8Array {
 /** Reads a set. Invalid rules are not evaluated. */
 function readRules(bytes: Uint8Array): RuleSet {
   const value = valueIn(bytes)
-  if (!isObject(value) || typeof value['version'] !== 'number' || !Array.isArray(value['rules'])) return noRules
+  if (!isObject(value) || typeof value['version'] !== 'number' || !Array.isArray(value['rules'])) return defaultRuleSet
   const rules: ConflictRule[] = []
   const notEvaluated: string[] = []
   for (const one of (value['rules'] as readonly Value[]).slice(0, limits.rules)) {
@@ -143,7 +164,7 @@ function ruleOf(name: string, given: RuleSettings): ConflictRule | undefined {
   } catch {
     return undefined
   }
-  const { severity, safe, decides, prefix = '' } = fitting(commonSettings, given) ?? {}
+  const { severity, safe, decides, prefix = '', except = [] } = fitting(commonSettings, given) ?? {}
   return {
     name,
     kind,
@@ -151,6 +172,7 @@ function ruleOf(name: string, given: RuleSettings): ConflictRule | undefined {
     safe: safe ?? kind.safe,
     decides: decides ?? kind.decides,
     prefix,
+    except,
     settings,
   }
 }
@@ -160,7 +182,7 @@ function winner(sets: readonly RuleSet[]): RuleSet {
   return sets.reduce((best, set) => {
     const isNewer = set.version > best.version
     return isNewer || (set.version === best.version && compareBytes(set.bytes, best.bytes) > 0) ? set : best
-  }, noRules)
+  }, defaultRuleSet)
 }
 
 export function rulesIn(cells: Cells): RuleSet {

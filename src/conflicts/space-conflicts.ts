@@ -24,11 +24,17 @@ import { ChangeDetails, withDeletedValues } from './find/change-details.ts'
 import type { ConflictJobs } from './decide/conflict-jobs.ts'
 import type { ConflictsConfig } from './conflicts.ts'
 import { dotName } from './dots.ts'
+import { Contention } from './find/contention.ts'
+import { DecisionRepairs } from './decide/decision-repairs.ts'
 import { Finder } from './find/finder.ts'
+import { Invariants } from './find/invariants.ts'
+import { SubjectCases } from './find/state-cases.ts'
+import { UncheckedMerges, unchecked } from './find/unchecked.ts'
 import type { Finding } from './record/finding.ts'
 import { Findings } from './record/findings.ts'
 import { HeldEntries } from './record/held-entries.ts'
 import { caseIdOf, rulesKey } from './keys.ts'
+import { PendingGroups } from './meaning/pending-groups.ts'
 import { includesAgent } from './decide/policy.ts'
 import { Questions, isQuestion, reasonIn, taskOf } from './decide/questions.ts'
 import { isSameSet, rulesType, type RuleSet } from './rule-set.ts'
@@ -42,6 +48,8 @@ interface SpaceConflictsConfig extends ConflictsConfig {
   readonly jobs: ConflictJobs
   /** Asks for a call of `write` at this time. */
   wake(atMs: number): void
+  /** Asks for a call of `repairs.write` in this step. */
+  needsRepair(): void
 }
 
 export class SpaceConflicts {
@@ -51,7 +59,12 @@ export class SpaceConflicts {
   readonly held: HeldEntries
   readonly writer: CaseWriter
   readonly questions: Questions
+  readonly repairs: DecisionRepairs
+  readonly groups: PendingGroups
+  readonly invariants: Invariants
+  readonly #unchecked = new UncheckedMerges()
   readonly #findings: Findings
+  readonly #contention: Contention
   readonly #details = new ChangeDetails()
   #finder!: Finder
   /** This node's side of the snapshot that is being merged. */
@@ -63,9 +76,23 @@ export class SpaceConflicts {
     this.#findings = new Findings(space, replica, rows)
     this.rules = new ActiveRules(space, config.custom, (error) => config.failed?.(error))
     this.questions = new Questions(space)
-    this.cases = new SpaceCases(space, replica, this.#findings, this.rules, this.questions)
+    this.cases = new SpaceCases(space, replica, this.#findings, this.rules, this.questions, (known) =>
+      this.invariants.endedBecause(known),
+    )
+    this.invariants = new Invariants({
+      space,
+      cases: this.cases,
+      found: (finding, isOwn, nowMs) => this.#found(finding, isOwn, nowMs),
+      ended: (id) => this.#violationEnded(id),
+      wake: () => config.wake(-Infinity),
+      survey: () => config.workflow({ kind: 'survey', space }),
+    })
+    this.repairs = new DecisionRepairs(space, replica, this.cases)
+    this.#contention = new Contention(space)
     this.held = new HeldEntries(space, replica, (id) => this.cases.read(id))
     this.writer = new CaseWriter(config, this.cases, this.#findings, (head) => this.#finder.agree(head))
+    const notify = (): void => config.workflow({ kind: 'detect', space })
+    this.groups = new PendingGroups({ space, replica, detectors: config.abilities?.detectors, notify })
     const hasRules = this.rules.refresh()
     this.#useRules()
     // A space without rules can have questions of tasks.
@@ -78,7 +105,8 @@ export class SpaceConflicts {
 
   /** Findings that are in no case yet, comparisons that were impossible, and rules that this node does not evaluate. */
   get stats(): { readonly pending: number; readonly missed: number; readonly notEvaluated: readonly string[] } {
-    const { missed, notEvaluated } = this.rules
+    const missed = this.rules.missed + this.groups.missed + this.#unchecked.missed
+    const notEvaluated = [...this.rules.notEvaluated, ...this.groups.notEvaluated]
     return { pending: this.#findings.size, missed: this.#finder.missed + missed, notEvaluated }
   }
 
@@ -115,18 +143,45 @@ export class SpaceConflicts {
     const { delta, own, fault } = event
     const { deleted, overNothing, replaced } = this.#details.take()
     if (delta.writes.some(({ key }) => isSystemKey(key))) this.#systemChanged(event, nowMs)
-    this.rules.count(delta)
     const { rules } = this.rules.set
     if (fault !== undefined) return
     const cells = (key: string): Cells => this.space.entry(key).cells(record.id)
     for (const fact of worldFacts(delta, cells)) this.#note({ ...fact, dot: dotName(delta) }, nowMs)
     for (const key of this.questions.changedBy(delta)) this.#lookAtTask(key, own, nowMs)
+    this.#entriesChanged(delta, nowMs)
+    const contention = this.#contention.observe(delta, own)
+    if (contention !== 'none') this.repairs.applied(delta, replaced)
+    if (this.repairs.isPending) this.#config.needsRepair()
+    this.groups.applied(delta)
     if (rules.length === 0) return
-    const found = own ? this.#finder.wrote(delta, replaced) : this.#finder.applied(delta, replaced)
+    this.#finder.removals.note(delta, event.place, deleted)
+    for (const finding of event.bases === undefined ? none : this.#finder.basedOn(delta, event.bases)) {
+      this.#found(finding, true, nowMs, withDeletedValues(finding, deleted))
+    }
+    this.invariants.applied(delta, own, nowMs)
+    const found = own ? this.#finder.wrote(delta) : this.#finder.applied(delta, contention)
     for (const finding of found) this.#found(finding, own, nowMs, withDeletedValues(finding, deleted))
-    if (overNothing.length === 0 || !this.#finder.lacksLog(delta)) return
+    const mayBeUnchecked = contention !== 'none' || overNothing.length > 0 || this.#unchecked.relatesEntries
+    if (own || !mayBeUnchecked || !this.#finder.lacksLog(delta)) return
     this.#findings.addUnnamed(doubtsOver(delta, overNothing, rules, found))
+    this.#findings.addUnnamed(this.#unchecked.applied(ruleView(this.space), delta, found))
     this.#config.wake(this.writer.wakeAt)
+  }
+
+  /** Later writes may have ended the open cases on these entries. */
+  #entriesChanged({ writes, clears }: Delta, nowMs: number): void {
+    const { openByKey } = this.cases
+    if (openByKey.size === 0) return
+    for (const { key } of [...writes, ...clears]) {
+      for (const id of openByKey.idsOn(key)) this.#config.jobs.entryChanged(this.space, id, nowMs)
+    }
+  }
+
+  /** A violation that is in no case yet is not raised. A case closes through the job loop. */
+  #violationEnded(id: string): void {
+    this.#findings.drop(id)
+    if (this.held.has(id)) this.held.update(id)
+    if (this.cases.isOnRecord(id)) this.#config.jobs.watch(this.space, id)
   }
 
   /** Raises what a task asks, and ends what it no longer asks. */
@@ -164,9 +219,9 @@ export class SpaceConflicts {
 
   /** Call this after a snapshot was merged. */
   merged(nowMs: number): void {
+    this.#contention.reset()
     this.#finder.forget()
     this.#refreshRules(nowMs)
-    this.rules.restartTotals()
     this.writer.dropRecorded()
     for (const key of this.questions.open.keys()) this.#lookAtTask(key, false, nowMs)
     this.#config.workflow({ kind: 'survey', space: this.space })
@@ -175,22 +230,27 @@ export class SpaceConflicts {
   /** Compares the content of a snapshot with this node's entry. The findings are stored in the batch of the merge. */
   #compareMerged(entry: MergedEntry): void {
     if (isSystemKey(entry.key)) return
+    this.groups.merged(entry)
     const { rules } = this.rules.set
     const asked = entry.key.startsWith(taskPrefix) ? this.questions.findMerged(entry, rules) : undefined
     if (asked !== undefined) this.#findings.addUnnamed([asked])
     this.#config.wake(this.writer.wakeAt)
     if (rules.length === 0) return
+    this.repairs.merged(entry)
+    if (this.repairs.isPending) this.#config.needsRepair()
     const read = (dot: Dot): Delta | undefined => deltaAt(this.space, dot)
     if (this.#merging?.with !== entry.theirVector) {
       this.#merging = { with: entry.theirVector, own: ownSide(entry, read) }
     }
-    this.#findings.addUnnamed(metBelowLog(entry, this.#merging.own, rules, read))
+    const found = metBelowLog(entry, this.#merging.own, rules, read)
+    this.#findings.addUnnamed([...found, ...this.#unchecked.merged(entry, found.length > 0)])
     this.#config.wake(this.writer.wakeAt)
   }
 
   #useRules(): void {
     const { space } = this
     const { rules } = this.rules.set
+    this.groups.useRules(rules)
     space.observer = {
       ...this.#details.collectFor(rules),
       merged: (entry) => this.#compareMerged(entry),
@@ -202,8 +262,11 @@ export class SpaceConflicts {
         this.#config.wake(-Infinity)
       },
     }
-    const values = { total: this.rules.total.bind(this.rules), custom: this.rules.custom.bind(this.rules) }
-    this.#finder = new Finder({ ...ruleView(space), ...values }, rules, this.cases)
+    const view = { ...ruleView(space), custom: this.rules.custom.bind(this.rules) }
+    const overDeltas = rules.filter(({ kind }) => kind.invariant === undefined)
+    this.#finder = new Finder(view, overDeltas, this.cases)
+    this.#unchecked.use(this.rules.set)
+    if (this.rules.set.version > 0) this.invariants.use(rules)
   }
 
   #refreshRules(nowMs: number): void {
@@ -246,6 +309,7 @@ export class SpaceConflicts {
         cases.settled(known, timeToMs(delta.time))
       }
       if (isQuestion(known) && known.state === 'settled') this.questions.open.set(id, none)
+      if (cells.has('decision')) this.invariants.closed(known)
       for (const change of changesOf(cells, known)) this.#report(event, change, known, nowMs)
     }
   }
@@ -281,14 +345,26 @@ export class SpaceConflicts {
   write(nowMs: number, wallMs: number, mustWait: boolean): boolean {
     for (const finding of this.writer.takeUnnamed()) {
       if (isQuestion(finding.head)) this.#lookAtTask(taskOf(finding.head), false, nowMs)
+      else if (finding.head.kind === unchecked.name) this.#foundUnchecked(finding, nowMs)
       else this.#found(finding, false, nowMs)
     }
+    this.invariants.check(nowMs)
     this.held.updateChanged()
     this.writer.planLoaded(nowMs)
     return !mustWait && this.writer.write(nowMs, wallMs)
   }
 
+  /** Both sides of a merge report it. They share one case, and a decision by either covers the other's report. */
+  #foundUnchecked(finding: Finding, nowMs: number): void {
+    const { head, branches } = finding
+    const name = new SubjectCases(ruleView(this.space), this.cases, head.rule, head.subject).caseFor([
+      ...branches.values(),
+    ])
+    if (name !== undefined) this.#found({ ...finding, id: name.id, head: { ...head, after: name.after } }, false, nowMs)
+  }
+
   purged(purge: Purge): void {
+    for (const key of purge.keys) this.space.indexes.forget(key)
     this.#finder.forget()
     for (const id of this.writer.purge(purge)) if (this.held.has(id)) this.held.update(id)
   }
@@ -297,5 +373,6 @@ export class SpaceConflicts {
   clear(): void {
     this.#findings.clear()
     this.held.clear()
+    this.groups.clear()
   }
 }

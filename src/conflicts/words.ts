@@ -3,6 +3,7 @@ import { valueText } from '../base/readable.ts'
 import type { Dot } from '../crdt/dot.ts'
 import type { Conflict } from './decide/evidence.ts'
 import type { Choice, EntryOperation } from './record/choice.ts'
+import type { ConflictVerdict } from './record/verdicts.ts'
 
 export const safeWords: Readonly<Record<Conflict['safe'], string>> = {
   'keep-both': 'both stand until somebody has decided',
@@ -49,4 +50,21 @@ export function choiceText(
 function operationText({ key, type: _type, op, ...args }: EntryOperation): string {
   const given = Object.entries(args).map(([name, value]) => `${name} ${valueText(value)}`)
   return [key, op, ...given].join(' ')
+}
+
+/** The values that the differing cells of an open conflict show at present. */
+export function currentText({ differences }: Pick<Conflict, 'differences'>): string {
+  const shown = differences.flatMap(({ key, path, agreed, current }) => {
+    const newest = current.at(-1)
+    if (agreed || newest === undefined) return []
+    const name = Array.isArray(path) ? path.map(String).join('.') : key
+    return `${name} ${newest.value === undefined ? '(long)' : valueText(newest.value)} by ${newest.agent}`
+  })
+  return shown.join(', ')
+}
+
+/** The agent or detector that raised a conflict, with its reason. */
+export function verdictText({ agent, model, score, reason }: ConflictVerdict): string {
+  const facts = [`raised by ${agent}`, model && `model ${model}`, score !== undefined && `score ${score}`]
+  return facts.filter(Boolean).join(', ') + (reason === undefined ? '' : ` (${reason})`)
 }

@@ -16,7 +16,14 @@ import { isSystemKey } from './system-keys.ts'
 const mostDeltas = 10_000
 const mostBytes = 8 * 2 ** 20
 /** A space with an older write does not move: its entries would get the time of the move, and look new. A guess. */
-const youngMs = 10 * 60_000
+export const youngMs: number = 10 * 60_000
+
+export interface SystemKeys {
+  /** Other system entries end with their generation. */
+  readonly moved: readonly string[]
+  /** Entries under this prefix can neither move nor be dropped, so a space that has one stays. */
+  readonly pinningPrefix: string
+}
 
 interface Moving {
   readonly key: string
@@ -30,7 +37,7 @@ export function moveOver(
   replica: Replica,
   space: Space,
   generation: number,
-  systemKeys: readonly string[],
+  systemKeys: SystemKeys,
   nowMs: number,
 ): boolean {
   const keys = keysOf(space, nodeOf(replica.origin), nowMs)
@@ -38,7 +45,8 @@ export function moveOver(
   const moving: Moving[] = []
   let leftBytes = mostBytes
   for (const key of keys) {
-    if (isSystemKey(key) && !systemKeys.includes(key)) continue
+    if (key.startsWith(systemKeys.pinningPrefix)) return false
+    if (isSystemKey(key) && !systemKeys.moved.includes(key)) continue
     for (const sibling of space.entry(key).siblings()) {
       const one = { key, sibling }
       moving.push(one)

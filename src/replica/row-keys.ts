@@ -21,6 +21,7 @@
  * | evidence | space, number | deltas that version 0.2 kept after a fork; they are removed at the next start |
  * | local | name | data that a driver keeps on this node only, in the same batch as the related change |
  * | trail | space, origin number | chain hashes from before the log; see log.ts |
+ * | index | space, index number, row | a secondary index; see secondary-index.ts |
  */
 import { fromUtf8, utf8 } from '../base/bytes.ts'
 import type { RowRange } from '../base/rows.ts'
@@ -43,6 +44,7 @@ export const table = {
   local: 0x0f,
   trail: 0x10,
   context: 0x11,
+  index: 0x12,
 } as const
 
 /** The tables that a replica loads when it opens, in the required order. */
@@ -69,6 +71,7 @@ export const tablesOfSpace: readonly number[] = [
   table.evidence,
   table.trail,
   table.context,
+  table.index,
 ]
 
 const encoder = new TextEncoder()

@@ -13,6 +13,7 @@ import { covers, type OriginId, type ReadonlyVector, type Seen, type Vector } fr
 import { Adoption, Staging, adoptionPart } from './adoption.ts'
 import type { CellsOfEntry, Imprint, MergeRule, SpaceState, AdoptionSeal } from './adoption.ts'
 import type { EntryCache } from './cache.ts'
+import { writeDeletion, type SpaceDeletion } from './deletions.ts'
 import { Entries } from './entries.ts'
 import type { StoredEntry } from './entry.ts'
 import { Expiries } from './expiries.ts'
@@ -24,6 +25,7 @@ import type { OriginLog, Position } from './log.ts'
 import type { Names } from './names.ts'
 import { KeyWriter, table } from './row-keys.ts'
 import type { SpaceBase, SpaceFacts } from './space-base.ts'
+import { SpaceIndexes } from './space-indexes.ts'
 import type { MergedCell, SpaceObserver } from './space-observer.ts'
 import { isSystemKey } from './system-keys.ts'
 import { Tree, digest, leafCount, writeSum, type Sum } from './tree.ts'
@@ -66,11 +68,13 @@ export class Space implements SpaceBase {
   readonly entries: Entries
   readonly tree: Tree
   readonly expiries: Expiries
+  readonly indexes: SpaceIndexes = new SpaceIndexes(this)
   /** Deltas that arrived before what they depend on. */
   readonly waiting: WaitingRoom
   /** Nodes that said that they hold the space. A deletion is accepted from these, and from nodes that wrote to it. */
   readonly holders: Set<string> = new Set()
   deleted = false
+  deletion: SpaceDeletion | undefined = undefined
   observer: SpaceObserver = {}
   /** The vector of a snapshot that is being fetched. Deltas that it covers are not applied: the snapshot contains them. */
   target: ReadonlyVector | undefined = undefined
@@ -153,6 +157,7 @@ export class Space implements SpaceBase {
         this.observer.wrote?.(write, before)
         this.entries.changed(entry, wasEmpty, batch)
       }
+      this.indexes.update()
     }
     this.history.append(log, delta, body, own)
     return fault
@@ -198,7 +203,9 @@ export class Space implements SpaceBase {
     return before
   }
 
-  #add({ key, leaf }: StoredEntry, name: string, sibling: Sibling): void {
+  #add(entry: StoredEntry, name: string, sibling: Sibling): void {
+    const { key, leaf } = entry
+    this.indexes.cellChanging(entry, name)
     digest(key, name, sibling)
     this.tree.add(leaf)
     if (sibling.expires !== 0 && this.expiries.add(key, name, sibling)) {
@@ -206,7 +213,9 @@ export class Space implements SpaceBase {
     }
   }
 
-  #remove({ key, leaf }: StoredEntry, name: string, sibling: Sibling): void {
+  #remove(entry: StoredEntry, name: string, sibling: Sibling): void {
+    const { key, leaf } = entry
+    this.indexes.cellChanging(entry, name)
     digest(key, name, sibling)
     this.tree.subtract(leaf)
     if (sibling.expires !== 0) this.expiries.remove(key, name, sibling)
@@ -266,6 +275,7 @@ export class Space implements SpaceBase {
       entry.set(name, merged)
     }
     if (hasChanged) this.entries.changed(entry, wasEmpty, this.#home.batch)
+    this.indexes.update()
     if (hasChanged && isSystemKey(entry.key)) observer.mergedSystem?.(entry.key)
     if (cells !== undefined && joins !== undefined) observer.merged?.({ key: entry.key, cells, ...joins })
     return hasChanged
@@ -288,6 +298,7 @@ export class Space implements SpaceBase {
   correct(corrections: readonly Correction[], entries: number): void {
     for (const { leaf, by } of corrections) this.tree.shift(leaf, by)
     this.entries.count += entries
+    if (corrections.length > 0) this.indexes.rebuild()
   }
 
   seal(seal: AdoptionSeal, positions: Iterable<Position>): void {
@@ -344,6 +355,7 @@ export class Space implements SpaceBase {
     this.tree.flush(sink)
     this.#taken.push(this.history.flush(sink))
     this.expiries.flush(sink)
+    this.indexes.flush(sink)
     sink.put(keys.start(table.space).short(this.number).bytes, this.#encode())
   }
 
@@ -360,6 +372,7 @@ export class Space implements SpaceBase {
     const logs = this.#taken.shift()
     assert(logs !== undefined, 'only what was taken is stored')
     this.entries.stored()
+    this.indexes.stored()
     this.history.stored(logs)
     this.staging?.stored()
     if (this.imprint?.state !== undefined) this.imprint.isStored = true
@@ -371,6 +384,10 @@ export class Space implements SpaceBase {
     row.string(this.name)
     row.number(this.generation)
     row.number(this.deleted ? 1 : 0)
+    if (this.deletion !== undefined) {
+      writeDeletion(row, this.deletion)
+      return row.bytes.subarray(0, row.at)
+    }
     row.number(this.history.places)
     row.number(this.entries.count)
     writeSum(row, this.tree.root)

@@ -4,7 +4,7 @@
  *
  * Their types have numbers from 200 on and are not in the table of types, so a version that does not know one keeps its cells
  * unchanged. 200 to 202 belong to conflicts (`src/conflicts/keys.ts`), 203 to purges (`purge-record.ts`), 204 to the arbiter
- * (`arbiter-record.ts`).
+ * (`arbiter-record.ts`), 209 to values that were rescued from a deleted space.
  */
 
 /** The prefix of all system keys. No other key begins with it. */

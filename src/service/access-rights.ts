@@ -79,6 +79,18 @@ export function must(caller: Caller, right: Right, space: string, key: string = 
   throw refused(caller, missing, where, { right: missing, space })
 }
 
+/**
+ * The error as this caller may see it. A `constraint_violation` tells of other entries and their values, so a caller
+ * that may not read everything under their common prefix learns only the rule and its own key.
+ */
+export function redacted(caller: Caller, error: unknown): unknown {
+  if (!(error instanceof SkeinError) || error.code !== 'constraint_violation') return error
+  const { rule, key, space, prefix } = error.details as Readonly<Record<string, string | undefined>>
+  if (space !== undefined && may(caller, 'read', space, prefix, true)) return error
+  const message = `the write violates rule ${rule}; the details require the right to read the entries involved`
+  return new SkeinError(error.code, message, { rule, ...(key !== undefined && { key }) })
+}
+
 /** What the rights to an operation depend on. */
 interface Changing {
   readonly key: string

@@ -18,12 +18,14 @@ import type {
   ConflictGap,
   ConflictHistoryItem,
   ConflictsStatus,
+  RaiseOptions,
   SpaceRules,
   StatsOptions,
 } from '../node/conflicts/node-conflicts.ts'
+import { isDeletedSpace } from '../conflicts/record/rescued.ts'
 import type { SkeinNode } from '../node/node.ts'
 import { mustBeAnother, type Asked } from './approvals.ts'
-import { agentOf, may, mayKnow, must, mustKnow, type Caller, type Right } from './access-rights.ts'
+import { agentOf, may, mayKnow, must, mustChange, mustKnow, type Caller, type Right } from './access-rights.ts'
 import { auditText } from './audit-text.ts'
 import type { FleetView } from './fleet-view.ts'
 import { argumentsOf, cursorOf, jsonOf, positionIn } from '../base/json.ts'
@@ -183,6 +185,30 @@ export class ConflictService {
     return { ...told, ...safety, ...(mayAll(caller, 'read', after) && { conflict: jsonOf(after) as Conflict }) }
   }
 
+  /** Requires the rights to read and to write all entries. */
+  async raise(caller: Caller, request: Writing & RaiseOptions): Promise<ActionAnswer & { readonly result: string }> {
+    const { once, wait, timeoutMs, agent: asked, ...options } = request
+    const { space, keys } = options
+    for (const key of keys) {
+      must(caller, 'read', space, key)
+      mustChange(caller, 'write', space, { key })
+    }
+    const agent = agentOf(caller, asked)
+    const until = waitOf(wait, timeoutMs)
+    const before = once?.session.replay(once.number)
+    if (before !== undefined) {
+      const told = before.answer as unknown as Omit<ActionAnswer, keyof Settled> & { readonly result: string }
+      return { ...told, ...(await settled(this.#fleet, space, told.version, before.durable, until)), replayed: true }
+    }
+    this.#checkSpace(space)
+    const receipt = this.#node.conflicts.raise({ ...options, ...(agent !== undefined && { agent }) })
+    const { version, changed, result } = receipt
+    const told = { version, changed, space, result }
+    once?.session.keep(once.number, told)
+    const conflict = this.get(caller, result, space)
+    return { ...told, ...(await settled(this.#fleet, space, version, () => receipt.durable, until)), conflict }
+  }
+
   /** The conflict for what a task asks now. */
   ofTask(name: string, key: string): Asked | undefined {
     const space = this.#node.replica.find(name)
@@ -296,7 +322,10 @@ function nowhere(space: string): SkeinError {
   return new SkeinError('not_found', `there is no space ${space} here`, { space })
 }
 
-function mayAll(caller: Caller, right: Right, { space, keys }: Conflict): boolean {
+function mayAll(caller: Caller, right: Right, conflict: Conflict): boolean {
+  const { space, keys } = conflict
+  // A decision on a deleted space also covers entries that its case does not name, and may create new keys.
+  if (right !== 'read' && isDeletedSpace(conflict) && !may(caller, right, space)) return false
   return keys.length === 0 ? may(caller, right, space) : keys.every((key) => may(caller, right, space, key))
 }
 

@@ -53,7 +53,7 @@ test('[M9] the history around a conflict shows which branches had seen each chan
 })
 
 test('[M9] reads, lists and watches name the open conflicts of an entry', async () => {
-  const [left, right, { id, revision }] = await clash(fleet)
+  const [left, right, { id }] = await clash(fleet)
   await using it = await served(left)
   const path = '/v1/spaces/s/entries'
   const space = left.space('s')
@@ -65,11 +65,11 @@ test('[M9] reads, lists and watches name the open conflicts of an entry', async 
   expect(space.record('t-1').get().conflicts).toEqual([id])
   await until(() => right.space('s').record('t-1').get().conflicts)
   const watch = space.watch()
-  // This write replaces the conflicting values, but does not settle the conflict.
+  // This write replaces the conflicting values, and the conflict stays open for a second more.
   space.record('t-1').set({ status: 'doing' })
   expect((await watch.next()).value).toMatchObject({ key: 't-1', conflict: true })
   expect(space.record('t-1').get()).toMatchObject({ concurrent: [], conflicts: [id] })
-  left.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })
+  left.conflicts.resolve(id, { revision: left.conflicts.get(id)?.revision as string, choice: { kind: 'keep-both' } })
   expect((await it.ask('GET', `${path}/t-1`)).body['conflicts']).toBeUndefined()
   expect(space.record('t-1').get().conflicts).toBeUndefined()
   space.record('t-1').set({ status: 'done' })

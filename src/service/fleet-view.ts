@@ -144,6 +144,10 @@ export class FleetView {
     return { met, ...fleet.visibility(space, dots) }
   }
 
+  barrier(name: string, timeoutMs: number): Promise<readonly string[]> {
+    return this.#node.fleet.barrier(this.#find(name), { timeoutMs, signal: this.#closing })
+  }
+
   #find(name: string): Space {
     const space = this.#node.replica.find(name)
     if (space === undefined) throw new SkeinError('not_found', `there is no space ${name} here`, { space: name })

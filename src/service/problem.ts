@@ -39,6 +39,7 @@ export const statusOf: Readonly<Partial<Record<ErrorCode, number>>> = {
   too_many_origins: 409,
   conflict_settled: 409,
   entry_held: 409,
+  constraint_violation: 409,
   rules_superseded: 409,
   space_deleted: 410,
   history_pruned: 410,

@@ -14,7 +14,7 @@ import { deltaFrames } from './delta-frames.ts'
 import { pack, packedCode, unpack } from './envelope.ts'
 import { bounded, type FrameCodec, type FrameCodecs } from './fields.ts'
 import type { Frame } from './frame.ts'
-import { briefMinor, memberFrames, protocol } from './member-frames.ts'
+import { briefMinor, deletionMinor, memberFrames, protocol } from './member-frames.ts'
 import { arbiterFrames } from './arbiter-frames.ts'
 import { presenceFrames } from './presence-frames.ts'
 import { syncFrames } from './sync-frames.ts'
@@ -33,7 +33,7 @@ interface Decoded {
   readonly fault: WireFault | undefined
 }
 
-export { briefMinor, protocol }
+export { briefMinor, deletionMinor, protocol }
 
 export const frameCodecs: FrameCodecs<Frame['kind']> = {
   ...memberFrames,

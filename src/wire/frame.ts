@@ -65,6 +65,20 @@ export interface Ended {
   readonly spaces: readonly Generation[]
 }
 
+/** What the node that deleted a space had seen of it. Since version 1.2. */
+export interface DeletionFrame {
+  readonly kind: 'deletion'
+  readonly space: SpaceId
+  /** The deleter's version vector. Empty unless `isKnown`. */
+  readonly seen: readonly Dot[]
+  /** False if the sender learned of the deletion without the vector. */
+  readonly isKnown: boolean
+  /** The generation in which the name continues. */
+  readonly next: number
+  /** The sender holds that generation. */
+  readonly isHeld: boolean
+}
+
 export type MemberState = 'alive' | 'suspect' | 'dead' | 'left'
 
 /** A statement about a member (SWIM). The higher incarnation wins, then the worse state. */
@@ -370,6 +384,7 @@ export type Frame =
   | Refuse
   | Spaces
   | Ended
+  | DeletionFrame
   | Ping
   | Ack
   | PingRequest

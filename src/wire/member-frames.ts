@@ -8,11 +8,15 @@ import {
   idBytes,
   listPart,
   nodeId,
+  readDots,
+  readFlags,
   readId,
   readInteger,
   recordPart,
   textPart,
   uint,
+  writeDots,
+  writeFlags,
   writeHex,
   writeId,
 } from './fields.ts'
@@ -24,9 +28,11 @@ import { spaceIdOf } from './names.ts'
  * The version of this code. Nodes of different major versions refuse each other. Of two minor versions, the newer node sends
  * only what both know.
  */
-export const protocol = { major: 1, minor: 1 } as const
+export const protocol = { major: 1, minor: 2 } as const
 /** The first minor version that reads brief deltas; see brief.ts. */
 export const briefMinor = 1
+/** The first minor version that sends and reads the frame `deletion`. */
+export const deletionMinor = 2
 
 /** Indexed by their number on the wire. */
 export const memberStates: readonly MemberState[] = ['alive', 'suspect', 'dead', 'left']
@@ -86,7 +92,7 @@ const generations = listPart<Generation>(
 )
 
 export const memberFrames: FrameCodecs<
-  'hello' | 'refuse' | 'spaces' | 'ended' | 'ping' | 'ack' | 'ping-request' | 'nack' | 'members'
+  'hello' | 'refuse' | 'spaces' | 'ended' | 'deletion' | 'ping' | 'ack' | 'ping-request' | 'nack' | 'members'
 > = {
   hello: {
     code: 0x00,
@@ -136,6 +142,27 @@ export const memberFrames: FrameCodecs<
     }),
   },
   ended: frameOf('ended', 0x03, { spaces: generations }),
+  deletion: {
+    code: 0x04,
+    fields: 4,
+    write(writer, { space, seen, isKnown, isHeld, next }) {
+      writeDots(writer, space, seen)
+      writeFlags(writer, isKnown, isHeld)
+      writer.number(next)
+    },
+    read(reader) {
+      const { space, dots: seen } = readDots(reader, 1)
+      const flags = readFlags(reader)
+      return {
+        kind: 'deletion',
+        space,
+        seen,
+        isKnown: (flags & 1) !== 0,
+        isHeld: (flags & 2) !== 0,
+        next: reader.uint(),
+      }
+    },
+  },
   ping: frameOf('ping', 0x08, { seq: uint, updates: statements }),
   ack: frameOf('ack', 0x09, { seq: uint, updates: statements }),
   'ping-request': frameOf('ping-request', 0x0a, { seq: uint, target: nodeId, address, updates: statements }),

@@ -17,7 +17,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
   'later-version': {
     says: 'speaks a later minor version: every packet has an additional frame that other nodes do not know',
     edits: [
-      { file: 'src/wire/member-frames.ts', from: 'major: 1, minor: 1 }', to: 'major: 1, minor: 2 }' },
+      { file: 'src/wire/member-frames.ts', from: 'major: 1, minor: 2 }', to: 'major: 1, minor: 3 }' },
       {
         file: 'src/node/machine/links.ts',
         from: "this.outputs.push({ kind: 'send', link, bytes })",

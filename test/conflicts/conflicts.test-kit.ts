@@ -5,7 +5,6 @@ import type { Sibling } from '../../src/crdt/merge-cell.ts'
 import type { OriginId, Vector } from '../../src/crdt/dot.ts'
 import type { Delta } from '../../src/crdt/delta.ts'
 import type { CrdtType } from '../../src/crdt/type.ts'
-import { counter } from '../../src/crdt/types/counter.ts'
 import { record } from '../../src/crdt/types/record.ts'
 import { typeOf } from '../../src/crdt/types/all-types.ts'
 import type { Choice } from '../../src/conflicts/record/choice.ts'
@@ -27,6 +26,7 @@ import { phaseOf } from '../../src/tasks/phase.ts'
 import { taskIn, type Ending } from '../../src/tasks/task.ts'
 import { entryKeyOf, spaceRange, table } from '../../src/replica/row-keys.ts'
 import type { Replica } from '../../src/replica/replica.ts'
+import { buildIndexes } from '../../packages/testing/sim/indexes.ts'
 import { MapRows, cellsOf, commit, openReplica } from '../replica/rows.test-kit.ts'
 import type { Space } from '../../src/replica/space.ts'
 import { headOf, positionsOf } from '../../src/replica/positions.ts'
@@ -37,8 +37,6 @@ export const startMs = 1_800_000_000_000
 export interface Written {
   readonly delta: Delta
   readonly seen: Vector
-  /** At which step each site applied it, and what its counters came to then. */
-  readonly shown: Map<Site, { readonly step: number; readonly counts: ReadonlyMap<string, number> }>
 }
 
 /** The work of a site outside: it tells a target, asks a resolver about a revision, or runs an action under a key. */
@@ -106,9 +104,8 @@ export class Site {
         if (event.kind !== 'applied') return
         if (event.own) {
           const seen = new Map(event.space.vector)
-          history.written.push({ delta: event.delta, seen, shown: new Map() })
+          history.written.push({ delta: event.delta, seen })
         }
-        history.show(this, event.delta)
         conflicts.applied(event, history.nowMs)
       },
     })
@@ -135,11 +132,12 @@ export class Site {
   survey(): void {
     if (!this.#surveys) return
     this.#surveys = false
-    for (const total of this.conflicts.of(this.space).rules.uncounted) {
-      for (const key of this.keys()) total.countListed(this.space.entry(key))
-      total.complete()
-    }
+    this.buildIndexes()
     for (const id of this.ids()) this.conflicts.jobs.look(this.space, id, this.conflicts.cases(this.space).read(id))
+  }
+
+  buildIndexes(): void {
+    buildIndexes(this.space, (range) => this.rows.list(range))
   }
 
   /** Comes back from everything that this site was to do outside. */
@@ -199,6 +197,7 @@ export class Site {
     ;[this.replica, this.conflicts] = this.#open()
     this.space = this.replica.open('s')
     for (const [key, value] of this.rows.list(findingRows)) this.conflicts.load(key, value)
+    this.conflicts.start()
   }
 
   commit(): void {
@@ -259,6 +258,7 @@ export class Site {
       const entry = other.space.logs.get(origin)?.entry(seq)
       if (entry === undefined) return
       this.replica.receive(this.space, { origin, seq }, entry.body, this.#history.nowMs)
+      this.conflicts.repair(this.#history.nowMs)
     }
   }
 
@@ -287,6 +287,7 @@ export class Site {
       this.space.history.raise(positionsOf(this.space, [heads]))
     })
     this.conflicts.merged(this.space, this.#history.nowMs)
+    this.conflicts.repair(this.#history.nowMs)
   }
 
   /** Writes what is due, once so much time has passed. */
@@ -344,7 +345,6 @@ export class History {
   nowMs: number = startMs
   readonly written: Written[] = []
   readonly sites: readonly Site[]
-  #steps = 0
   /** Of sites that are opened from now on. */
   abilities: Abilities | undefined
 
@@ -353,15 +353,6 @@ export class History {
     const made: Site[] = []
     this.sites = made
     for (let number = 0; number < sites; number++) made.push(new Site(this, number))
-  }
-
-  /** Of deltas that count, for a rule that looks at what a replica shows. */
-  show(site: Site, { origin, seq, writes, clears }: Delta): void {
-    const keys = [...writes, ...clears].map(({ key }) => key)
-    if (!keys.some((key) => key.startsWith('n-'))) return
-    const written = this.written.findLast(({ delta }) => delta.origin === origin && delta.seq === seq)
-    const counts = new Map(['n-0', 'n-1'].map((key) => [key, site.read(key, counter) as number]))
-    written?.shown.set(site, { step: this.#steps++, counts })
   }
 
   /** Everybody gets everything. */
@@ -383,6 +374,7 @@ export class History {
   heal(): void {
     for (let rounds = 0; rounds < 100; rounds++) {
       this.exchange()
+      for (const site of this.sites) site.buildIndexes()
       if (this.sites.every((site) => site.conflicts.wakeAt === Infinity)) return
       for (const site of this.sites) site.due()
       this.exchange()

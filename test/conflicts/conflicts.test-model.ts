@@ -9,7 +9,7 @@ import type { Value } from '../../src/base/value.ts'
 import { pathValue } from '../../src/crdt/merge-cell.ts'
 import { timeToMs } from '../../src/crdt/clock.ts'
 import type { Delta } from '../../src/crdt/delta.ts'
-import { nodeOf, type Dot } from '../../src/crdt/dot.ts'
+import type { Dot } from '../../src/crdt/dot.ts'
 import type { Written } from './conflicts.test-kit.ts'
 import { caseId } from '../../src/conflicts/record/case.ts'
 import { dotName } from '../../src/conflicts/dots.ts'
@@ -30,27 +30,24 @@ interface Act {
   readonly dot: Dot
   readonly name: string
   readonly time: number
+  /** It closes a case by itself. */
+  readonly isClosing: boolean
   readonly facts: readonly Fact[]
   readonly deleted: readonly string[]
-  /** Of these nothing stays but what it wrote itself. */
-  readonly cleared: readonly string[]
   /** Cases that it decides, and what it says of each. */
   readonly decides: ReadonlyMap<string, string>
-  readonly shown: Written['shown']
   /** Had its writer seen that other? */
   saw(other: Dot): boolean
 }
 
 export interface Expected {
   readonly branches: ReadonlySet<string>
-  /** Branches that may be missing: the writer of a decision had seen them, and its node had no reason to raise them. */
-  readonly unnamed: ReadonlySet<string>
   readonly isOpen: boolean
   /** Shown where the model and the replicas differ. */
   readonly about: string
 }
 
-function actOf({ delta, seen, shown }: Written): Act {
+function actOf({ delta, seen }: Written): Act {
   const facts: Fact[] = []
   const keys = new Set<string>()
   const decides = new Map<string, string>()
@@ -61,7 +58,8 @@ function actOf({ delta, seen, shown }: Written): Act {
       const { kind, branch, value: written, action } = held as { [name: string]: Value }
       decides.set(key.slice('\u0000case/'.length), JSON.stringify([kind, branch, written, action]))
     }
-    if (key.startsWith('\u0000')) continue
+    // Repairs only complete a decision.
+    if (key.startsWith('\u0000') || ['policy:evidence', 'policy:restore'].includes(delta.agent)) continue
     keys.add(key)
     const names = Array.isArray(raw) ? (raw as string[]) : []
     facts.push({ key, type, names, raw, value: held })
@@ -72,11 +70,11 @@ function actOf({ delta, seen, shown }: Written): Act {
     dot: { origin, seq },
     name: dotName(delta),
     time: delta.time,
-    facts,
+    isClosing: delta.agent === 'policy:evidence',
+    // A decision removes what lost, which contradicts no other write.
+    facts: decides.size > 0 ? facts.filter(isPut) : facts,
     deleted,
-    cleared: delta.clears.filter(({ type }) => type === 0 || type === 2).map(({ key }) => key),
     decides,
-    shown,
     saw: (other) => other.seq <= (seen.get(other.origin) ?? 0) && dotName(other) !== dotName(delta),
   }
 }
@@ -100,27 +98,10 @@ const fieldOf = (fact: Fact, field: unknown): boolean =>
 const pairs = (a: Act, b: Act): [Fact, Fact][] =>
   a.facts.filter(isPut).flatMap((x) => b.facts.filter(isPut).map((y): [Fact, Fact] => [x, y]))
 
-/** All fields of one thing that a delta gave: one object for a record, one for each cell that holds an object. */
-function things(act: Act): { key: string; fields: Record<string, Value> }[] {
-  const found: { key: string; fields: Record<string, Value> }[] = []
-  const records = new Map<string, Record<string, Value>>()
-  for (const { key, type, names, value } of act.facts) {
-    if (value === undefined) continue
-    if (type === 2 && names.length === 1) {
-      const fields = records.get(key) ?? {}
-      if (!records.has(key)) found.push({ key, fields })
-      records.set(key, fields)
-      fields[names[0] as string] = value
-    } else if ((type === 1 || type === 6) && typeof value === 'object' && value !== null && !Array.isArray(value)) {
-      found.push({ key, fields: value as Record<string, Value> })
-    }
-  }
-  return found
-}
-
 interface Place {
   readonly left: string
   readonly right: string
+  readonly isAppend: boolean
 }
 
 /** Letter by letter, as Yjs itself decodes an edit. */
@@ -155,10 +136,12 @@ function editOf(
       const right = rightOrigin === null ? '' : `${rightOrigin.client} ${rightOrigin.clock}`
       const beginning = rightOrigin === null ? 'start' : ''
       const left = origin === null ? beginning : `${origin.client} ${origin.clock}`
-      if (!own.has(left)) places.push({ left, right: own.has(right) ? '' : right })
+      if (!own.has(left))
+        places.push({ left, right: own.has(right) ? '' : right, isAppend: origin !== null && right === '' })
     }
   }
-  return { places, gone: new Set([...gone].filter((name) => !own.has(name))) }
+  const removed = new Set([...gone].filter((name) => !own.has(name)))
+  return { places: places.filter(({ isAppend }) => !isAppend || removed.size > 0), gone: removed }
 }
 
 /** What a delta did to the places of a document: gave them a value, or took away what was there (null), or wrote inside. */
@@ -237,28 +220,17 @@ function placesOf({ facts }: Act, key: string): Places {
   return { set, inside }
 }
 
-/** Nodes that showed a sum below its bound when the later of both came to them. */
-function outAt(a: Act, b: Act, rule: RuleDeclaration): string[] {
-  return [...a.shown].flatMap(([site, one]) => {
-    const other = b.shown.get(site)
-    if (other === undefined) return []
-    const { counts } = one.step > other.step ? one : other
-    const sum = (rule['keys'] as string[]).reduce((all, key) => all + (counts.get(key) ?? 0), 0)
-    return sum < Number(rule['min']) ? [site.node] : []
-  })
-}
-
 const judges: Record<string, Judge> = {
   field: (a, b, rule) =>
     pairs(a, b).flatMap(([x, y]) => {
       const fields = rule['fields'] as readonly string[] | undefined
       if (fields !== undefined && ![x, y].every(({ names }) => fields.includes(names[0] as string))) return []
       if (x.key !== y.key || x.type !== y.type || (x.type !== 1 && x.type !== 2)) return []
-      if (same(x.raw, y.raw)) return same(x.value, y.value) ? [] : [subjectOf(x)]
+      if (same(x.raw, y.raw)) return same(x.value, y.value) ? [] : [[x.key, x.type, []]]
       if (x.type !== 2) return []
       const [upper, lower] = x.names.length < y.names.length ? [x, y] : [y, x]
       if (!startsWith(lower.names, upper.names) || same(upper.value, {})) return []
-      return [subjectOf(upper)]
+      return [[x.key, x.type, []]]
     }),
   delete: bothWays((a, b) =>
     b.facts.filter(isPut).flatMap((put) => {
@@ -266,7 +238,7 @@ const judges: Record<string, Judge> = {
       for (const gone of a.facts) {
         if (gone.value !== undefined || gone.key !== put.key || gone.type !== put.type) continue
         if (gone.type !== 1 && gone.type !== 2) continue
-        if (startsWith(put.names, gone.names)) subjects.push(subjectOf(gone))
+        if (startsWith(put.names, gone.names)) subjects.push([gone.key])
       }
       return subjects
     }),
@@ -296,35 +268,6 @@ const judges: Record<string, Judge> = {
       if (typeof from !== 'string' || typeof to !== 'string') return []
       return (steps[from] ?? []).includes(to) ? [] : [subjectOf(x)]
     }),
-  effect: (a, b, rule) => {
-    const receipts = (act: Act): [Value, Value][] =>
-      things(act).flatMap(({ key, fields }): [Value, Value][] => {
-        const proof = fields[rule['receipt'] as string]
-        const under = rule['key'] === undefined ? key : fields[rule['key'] as string]
-        return proof === undefined || proof === null || under === undefined ? [] : [[under, proof]]
-      })
-    return receipts(a).flatMap(([under, proof]) =>
-      receipts(b).flatMap(([other, second]) => (same(under, other) && !same(proof, second) ? [[under]] : [])),
-    )
-  },
-  unique: (a, b, rule) => {
-    const name = rule['field'] as string
-    return things(a).flatMap((x) =>
-      things(b).flatMap((y) => {
-        const value = x.fields[name]
-        if (value === undefined || value === null || x.key === y.key || !same(value, y.fields[name])) return []
-        return [[value]]
-      }),
-    )
-  },
-  reference: bothWays((a, b, rule) =>
-    things(b).flatMap(({ key, fields }) => {
-      const parent = fields[rule['field'] as string]
-      if (typeof parent !== 'string') return []
-      const at = String(rule['to']) + parent
-      return a.deleted.includes(at) ? [[at, key]] : []
-    }),
-  ),
   stale: bothWays((a, b, rule) =>
     a.facts.flatMap(({ key, type, names, value }) => {
       if (type !== 2 || value === undefined || names.length !== 2 || names[0] !== rule['field']) return []
@@ -342,32 +285,6 @@ const judges: Record<string, Judge> = {
       return held !== undefined && value < held.fence && !isFirst ? [[names[1] as string, key]] : []
     }),
   ),
-  // For the one schema of these stories: a task that is done or has failed must have an owner.
-  schema: (a, b) => {
-    const keys = [...a.facts, ...b.facts].filter(({ type }) => type === 2).map(({ key }) => key)
-    return [...new Set(keys)].flatMap((key) => {
-      // Null for what is gone, undefined where nobody knows.
-      const gives = (act: Act): boolean => act.facts.some((fact) => fact.key === key && fact.type === 2 && isPut(fact))
-      const of = (act: Act, name: string): Value | undefined => {
-        const fact = act.facts.find((one) => one.key === key && one.type === 2 && same(one.names, [name]))
-        if (fact !== undefined) return fact.value ?? null
-        return act.cleared.includes(key) ? null : undefined
-      }
-      const isFirst = a.time === b.time ? a.dot.origin < b.dot.origin : a.time < b.time
-      const isBroken = (...acts: Act[]): boolean => {
-        const [status, owner] = ['status', 'owner'].map((name) => {
-          const all = acts.map((act) => of(act, name)).filter((one) => one !== undefined)
-          return all.find((one) => one !== null) ?? all[0]
-        })
-        return (
-          (status === 'done' || status === 'failed') &&
-          (owner === null || (typeof owner === 'string' && !/^[x-z]$/.test(owner)))
-        )
-      }
-      const together = isFirst ? isBroken(b, a) : isBroken(a, b)
-      return together && !(gives(a) && isBroken(a)) && !(gives(b) && isBroken(b)) ? [[key]] : []
-    })
-  },
   text: (a, b) => {
     const keys = new Set(a.facts.filter(({ type }) => type === 10).map(({ key }) => key))
     return [...keys].flatMap((key) => {
@@ -407,14 +324,6 @@ const judges: Record<string, Judge> = {
       facts.some(({ key, names, value }) => keys.includes(key) && same(names, ['status']) && value === 'doing')
     return isDoing(a) && isDoing(b) ? [keys] : []
   },
-  // Judges the values that a replica showed when the later of the two deltas arrived.
-  bound: (a, b, rule) => {
-    const keys = rule['keys'] as string[]
-    const counts = ({ facts, deleted }: Act): boolean =>
-      [...facts.map(({ key }) => key), ...deleted].some((key) => keys.includes(key))
-    if (!counts(a) || !counts(b)) return []
-    return outAt(a, b, rule).length > 0 ? [keys] : []
-  },
   types: (a, b) => pairs(a, b).flatMap(([x, y]) => (x.key === y.key && x.type !== y.type ? [[x.key]] : [])),
 }
 
@@ -424,13 +333,6 @@ interface Pair {
   readonly b: Act
   readonly rule: RuleDeclaration
   readonly subject: Value[]
-}
-
-/** Did somebody decide who had seen both, and was not shown a sum below its bound? Others drop what they found of it. */
-function isUnnamed({ a, b, rule }: Pair, decisions: readonly Act[]): boolean {
-  if (rule.rule !== 'bound') return false
-  const nodes = outAt(a, b, rule)
-  return decisions.some((one) => one.saw(a.dot) && one.saw(b.dot) && !nodes.includes(nodeOf(one.dot.origin)))
 }
 
 /** Every case that the history comes to, by id. */
@@ -502,15 +404,14 @@ export function conflictsOf(
       const branches = new Set(pairs.flatMap(({ a, b }) => [a, b]))
       const decisions = decisionsOf.get(id) ?? []
       const last = decisions.filter((one) => !decisions.some((later) => later.saw(one.dot)))
-      const isContradictory = new Set(last.map(({ decides }) => decides.get(id))).size > 1
+      const isContradictory =
+        new Set(last.flatMap(({ decides, isClosing }) => (isClosing ? [] : [decides.get(id)]))).size > 1
       const knewAll = last.some((one) => [...branches].every(({ dot }) => one.saw(dot)))
-      const named = new Set(pairs.flatMap((pair) => (isUnnamed(pair, decisions) ? [] : [pair.a, pair.b])))
       const namesOf = (acts: readonly Act[]): Set<string> => new Set(acts.map(({ name }) => name))
       return [
         id,
         {
           branches: namesOf([...branches]),
-          unnamed: namesOf([...branches].filter((act) => !named.has(act))),
           isOpen: isContradictory || !knewAll,
           about: `${rule.name ?? rule.rule} ${JSON.stringify(subject)}`,
         },

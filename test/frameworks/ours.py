@@ -16,12 +16,13 @@ import time
 import traceback
 from collections import Counter
 from contextlib import contextmanager
+from itertools import chain
 from pathlib import Path
 from types import SimpleNamespace
 from typing import TypedDict
 from uuid import NAMESPACE_URL, uuid4, uuid5
 
-from skein_client import connect, texts
+from skein_client import SkeinError, connect, texts
 
 client = connect(agent="suite")
 counts: Counter[str] = Counter()
@@ -81,7 +82,16 @@ def tell() -> None:
     print("\n" + json.dumps({"passed": counts["=passed"], "failed": counts["=failed"], "leftOut": left_out}))
 
 
+async def expect_incomplete(read) -> None:
+    try:
+        await read
+        counts["=failed"] += 1
+    except SkeinError as error:
+        counts["=passed" if error.code == "checkpoint_incomplete" else "=failed"] += 1
+
+
 async def langgraph() -> None:
+    from langgraph.channels.delta import DeltaChannel
     from langgraph.checkpoint.base import empty_checkpoint
     from langgraph.checkpoint.conformance import checkpointer_test, validate
     from langgraph.graph import START, StateGraph
@@ -99,7 +109,7 @@ async def langgraph() -> None:
             counts[f"{capability} is optional"] += 1
         print("\n".join(result.failures))
 
-    # A checkpoint that lacks pieces, because another host pruned the thread meanwhile, does not hide the one before.
+    # Reading a checkpoint that lacks pieces fails.
     space = new_space()
     whole = SkeinSaver(space)
     place = {"configurable": {"thread_id": "t", "checkpoint_ns": ""}}
@@ -108,9 +118,22 @@ async def langgraph() -> None:
     for entry in list(space.list("parts/")):
         space.delete(entry["key"])
     texts._recent.clear()  # as in the program of another host
-    found = whole.get_tuple({"configurable": {"thread_id": "t"}})
-    if found is None or found.checkpoint["id"] != "1":
+    await expect_incomplete(whole.aget_tuple({"configurable": {"thread_id": "t"}}))
+
+    # So does reading a delta channel whose ancestors another host has pruned.
+    class Notes(TypedDict):
+        notes: list
+
+    builder = StateGraph(Notes).add_node("step", lambda _: {}).add_edge(START, "step")
+    builder.channels["notes"] = DeltaChannel(lambda before, more: [*before, *chain(*more)], list)
+    graph = builder.compile(checkpointer=SkeinSaver(space := new_space(), keep=2))
+    for note in "abc":
+        graph.invoke({"notes": [note]}, thread := {"configurable": {"thread_id": "t"}})
+    if graph.get_state(thread).values != {"notes": [*"abc"]}:
         counts["=failed"] += 1
+    space.delete(list(space.list("checkpoints/"))[-1]["key"])
+    await expect_incomplete(graph.aget_state(thread))
+    await expect_incomplete(asyncio.to_thread(graph.get_state, thread))
 
     # A file becomes an input, a result, and a part of the state. It is stored once.
     class Mail(TypedDict):

@@ -9,6 +9,7 @@ import { conflictFaults } from './faults/conflicts.ts'
 import { nodeFaults } from './faults/node.ts'
 import { replicaFaults } from './faults/replica.ts'
 import { taskFaults } from './faults/tasks.ts'
+import { meaningFaults } from './faults/meaning.ts'
 import { workflowFaults } from './faults/workflow.ts'
 
 const types = ['claim', 'counter', 'flag', 'list', 'log', 'record', 'register', 'set'].map(
@@ -327,6 +328,7 @@ export const faults: readonly Fault[] = [
   },
   ...conflictFaults,
   ...workflowFaults,
+  ...meaningFaults,
   ...taskFaults,
   ...replicaFaults,
   ...antiEntropyFaults,

@@ -6,6 +6,7 @@ import type { ChangeSet } from '../../src/crdt/change.ts'
 import type { Conflicts } from '../../src/conflicts/conflicts.ts'
 import { taskEntry } from '../../src/conflicts/decide/questions.ts'
 import { keysOf } from '../../src/conflicts/record/case.ts'
+import { isDeletedSpace } from '../../src/conflicts/record/rescued.ts'
 import { record } from '../../src/crdt/types/record.ts'
 import type { Space } from '../../src/replica/space.ts'
 import { addTask } from '../../src/tasks/attempts.ts'
@@ -58,9 +59,11 @@ export function checkQuestions(scene: Scene, host: Host, name: string, keys: rea
   const space = host.replica?.find(name)
   if (space === undefined) return
   const asking = keys.filter((key) => isAsking(taskOf(space, key)))
-  const open = Array.from(openCases(host, name), ({ known }) => keysOf(known).join()).filter((key) =>
-    keys.includes(key),
-  )
+  // The writes to a task that the deleter of its space had not seen are a conflict about the space.
+  const open = Array.from(openCases(host, name), ({ known }) => known)
+    .filter((known) => !isDeletedSpace(known))
+    .map((known) => keysOf(known).join())
+    .filter((key) => keys.includes(key))
   scene.count(`task: ${asking.length > 0 ? 'some ask' : 'none asks'} at the end`)
   if (asking.toSorted().join() === open.toSorted().join()) return
   const what = `${asking.join(', ')} ask, and ${open.join(', ')} have open conflicts`

@@ -356,9 +356,13 @@ test('held: writes to held entries are not refused', () => {
   expect(broken('held', 6, holding)).toContain('held')
 })
 
-/** A run without faults, in which nobody resolves conflicts soon. */
+/** A run without faults, in which nobody resolves conflicts soon. With many keys, some are not overwritten and stay open. */
 const telling = (seed: number): Story => {
-  const { options, actions } = clashing(seed)
+  const { options, actions } = story(
+    seed,
+    { rules: true, moreRules: false, types: ['register', 'record'], keysOfType: 8, durability: [] },
+    writesOnly,
+  )
   const calm = { tells: true, lost: [], restartAll: false, opensLate: false, skewMs: options.skewMs.map(() => 0) }
   return { options: { ...options, ...calm, ambushes: 0 }, actions }
 }
@@ -366,7 +370,7 @@ const telling = (seed: number): Story => {
 test('told: a node claims to have notified somebody but has not', () => {
   const { notified } = Object.getOwnPropertyDescriptors(World.prototype)
   vi.spyOn(World.prototype, 'notified').mockImplementation(function (this: World, host, job) {
-    if (job.id > '8') notified.value?.call(this, host, job)
+    if (job.id > 'e') notified.value?.call(this, host, job)
   })
   expect(broken('told', 12, telling)).toContain('told')
 })

@@ -15,6 +15,7 @@ export const rules = {
   clocks: 'Once its clock is right again, a node writes the right time, and no claim outlasts its duration.',
   claims: 'A node only reports deltas as durable that are on its disk.',
   conflicts: 'No conflict is lost or made up, and a settled one stays settled until an unknown branch arrives.',
+  'later writes': 'A decision never hides a write that follows all of its branches.',
   held: 'While an open conflict holds an entry, no program writes to it on a node that knows the conflict.',
   told: 'Somebody is notified of each open conflict, and only once if there are no faults.',
   tasks: 'An attempt at a task writes nothing once its node knows a later one, and what it writes is all or nothing.',

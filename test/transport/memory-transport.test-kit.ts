@@ -30,6 +30,7 @@ export class MemoryNetwork {
   readonly #listening = new Map<string, MemoryTransport>()
   readonly #frozen = new Set<string>()
   readonly #thaws = new Set<() => void>()
+  #isolated: ReadonlySet<string | undefined> = new Set()
 
   transport(options: MemoryTransportOptions = {}): Transport {
     return new MemoryTransport(this, options)
@@ -43,6 +44,26 @@ export class MemoryNetwork {
   thaw(address: string): void {
     this.#frozen.delete(address)
     for (const thaw of this.#thaws) thaw()
+  }
+
+  /** Separates these addresses from all others: connections across the partition are lost, and dials fail. */
+  partition(addresses: readonly string[]): void {
+    this.#isolated = new Set(addresses)
+    for (const { ends } of this.#listening.values()) {
+      for (const end of ends) {
+        if (!this.areSeparated(end.owner, end.other.owner)) continue
+        end.lose()
+        end.other.lose()
+      }
+    }
+  }
+
+  heal(): void {
+    this.partition([])
+  }
+
+  areSeparated(a: MemoryTransport, b: MemoryTransport): boolean {
+    return this.#isolated.has(a.options.address) !== this.#isolated.has(b.options.address)
   }
 
   isFrozen(address: string): boolean {
@@ -114,7 +135,7 @@ class MemoryTransport implements Transport {
     if (signal.aborted) throw new SkeinError('aborted', `dialling ${address} was cancelled`, { address }, signal.reason)
     if (this.#closed) throw new SkeinError('closed', 'the transport is closed', { address })
     const other = this.#network.at(address)
-    if (other?.accept === undefined) {
+    if (other?.accept === undefined || this.#network.areSeparated(this, other)) {
       throw new SkeinError('peer_unreachable', `no transport listens on ${address}`, { address })
     }
     const isFrozen = (): boolean => this.#network.isFrozen(address)
@@ -146,7 +167,7 @@ class MemoryEnd implements Connection {
   waitingBytes: number = 0
   other!: MemoryEnd
   handlers: ConnectionHandlers | undefined
-  readonly #owner: MemoryTransport
+  readonly owner: MemoryTransport
   readonly #isFrozen: () => boolean
   readonly #stopWaitingForThaw: () => void
   #queued: Queued[] = []
@@ -160,7 +181,7 @@ class MemoryEnd implements Connection {
     isFrozen: () => boolean,
     whenThawed: (run: () => void) => () => void,
   ) {
-    this.#owner = owner
+    this.owner = owner
     this.node = node
     this.#isFrozen = isFrozen
     this.#stopWaitingForThaw = whenThawed(() => this.#deliverSoon())
@@ -171,7 +192,7 @@ class MemoryEnd implements Connection {
     if (this.#state !== 'open') return false
     this.#queued.push({ kind: 'message', bytes: bytes.slice() })
     this.waitingBytes += bytes.length
-    if (this.waitingBytes > (this.#owner.options.waitingBytes ?? limits.linkWaitingBytes)) {
+    if (this.waitingBytes > (this.owner.options.waitingBytes ?? limits.linkWaitingBytes)) {
       this.#endSoon('peer_slow', `${this.waitingBytes} bytes wait for it`)
       return false
     }
@@ -199,9 +220,9 @@ class MemoryEnd implements Connection {
       const still = this.handlers
       this.handlers = undefined
       const error = new SkeinError(code, `the link was closed: ${what}`, { node: this.node })
-      this.#owner.options.tell?.({ kind: 'fault', remote: 'memory', node: this.node, code, what })
+      this.owner.options.tell?.({ kind: 'fault', remote: 'memory', node: this.node, code, what })
       still?.closed(error)
-      this.other.#lost()
+      this.other.lose()
     })
   }
 
@@ -211,11 +232,11 @@ class MemoryEnd implements Connection {
     this.waitingBytes = 0
     this.handlers = undefined
     this.#stopWaitingForThaw()
-    this.#owner.ends.delete(this)
+    this.owner.ends.delete(this)
   }
 
   /** The other end was dropped without a normal close. */
-  #lost(): void {
+  lose(): void {
     const { handlers } = this
     if (this.#state === 'closed') return
     this.#release()
@@ -246,7 +267,7 @@ class MemoryEnd implements Connection {
         return
       }
       const { bytes } = item
-      const most = this.other.#owner.options.messageBytes ?? limits.packetBytes
+      const most = this.other.owner.options.messageBytes ?? limits.packetBytes
       if (this.other.#state === 'open' && bytes.length > most) {
         this.other.#endSoon('peer_protocol', `it sent a message of ${bytes.length} bytes; the limit is ${most}`)
       } else if (this.other.#state === 'open') handlers?.message(bytes)

@@ -101,6 +101,14 @@ export const framesOfKind: Kinds = {
     kind: fc.constant('ended'),
     spaces: fc.array(fc.record({ name: text(20), generation: count }), { maxLength: 5 }),
   }),
+  deletion: fc.record({
+    kind: fc.constant('deletion'),
+    space,
+    seen: dots,
+    isKnown: fc.boolean(),
+    isHeld: fc.boolean(),
+    next: count,
+  }),
   ping: fc.record({ kind: fc.constant('ping'), seq: count, updates: statements }),
   ack: fc.record({ kind: fc.constant('ack'), seq: count, updates: statements }),
   'ping-request': fc.record({

@@ -140,6 +140,7 @@ class AsyncConflicts:
 
     list = iterated(Conflicts.list)
     get = awaited(Conflicts.get)
+    report = awaited(Conflicts.report)
     resolve = awaited(Conflicts.resolve)
 
 

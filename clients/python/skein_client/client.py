@@ -151,9 +151,11 @@ class Space:
         """Yields who changed an entry, when and why, the oldest change first."""
         return self._http.pages(path("spaces", self.name, "entries", key, "history"), "items", {})
 
-    def set(self, key: str, fields: Mapping[str, JSON], *, reason: str | None = None) -> Written:
+    def set(
+        self, key: str, fields: Mapping[str, JSON], *, reason: str | None = None, based_on: str | None = None
+    ) -> Written:
         """Sets fields of a record."""
-        return self.write(key, {"type": "record", "op": "set", "fields": fields}, reason=reason)
+        return self.write(key, {"type": "record", "op": "set", "fields": fields}, reason=reason, based_on=based_on)
 
     def write(
         self,
@@ -161,6 +163,7 @@ class Space:
         operation: Operation,
         *,
         reason: str | None = None,
+        based_on: str | None = None,
         if_match: str | None = None,
         if_none_match: str | None = None,
         ttl_ms: int | None = None,
@@ -170,26 +173,46 @@ class Space:
         """
         Does one operation. With `if_match`, only if the entry still has this version on this node. Give an
         `idempotency_key` of your own to repeat the call in another process.
+
+        `based_on` is the `version` of the entry that you read, or "" if `get` returned None. What other agents changed
+        after that read counts as concurrent: it is not overwritten, and conflict rules apply.
         """
         headers = given(**{"if-match": if_match, "if-none-match": if_none_match})
         target = path("spaces", self.name, "entries", key, "ops")
-        return self._write("POST", target, operation, headers, reason, idempotency_key, ttlMs=ttl_ms, wait=wait)
+        options = {"ttlMs": ttl_ms, "wait": wait, "basedOn": based_on}
+        return self._write("POST", target, operation, headers, reason, idempotency_key, **options)
 
-    def delete(self, key: str, *, reason: str | None = None, if_match: str | None = None) -> Written:
+    def delete(
+        self, key: str, *, reason: str | None = None, based_on: str | None = None, if_match: str | None = None
+    ) -> Written:
         headers = given(**{"if-match": if_match})
-        return self._write("DELETE", path("spaces", self.name, "entries", key), None, headers, reason, None)
+        target = path("spaces", self.name, "entries", key)
+        return self._write("DELETE", target, None, headers, reason, None, basedOn=based_on)
+
+    def _barrier(self, timeout_ms: int) -> bool:
+        """
+        Whether all members, absent ones included, have what the node has of this space, and the node has what they
+        wrote before that. False at a node of version 0.3, which does not have the operation.
+        """
+        answer = self._http.find(path("barrier"), {"space": self.name, "timeout": timeout_ms}, wait_ms=timeout_ms)
+        return answer is not None and not answer["missing"]
 
     def transact(
         self,
         operations: Sequence[Operation],
         *,
         reason: str | None = None,
+        based_on: Mapping[str, str] | None = None,
         wait: str | None = None,
         durability: str | None = None,
         idempotency_key: str | None = None,
     ) -> Written:
-        """Does several operations together, or none. Each has a `key`, and may have an `ifMatch`."""
-        body, target = {"operations": list(operations)}, path("spaces", self.name, "transact")
+        """
+        Does several operations together, or none. Each has a `key`, and may have an `ifMatch`. `based_on` maps keys to
+        the versions that you read, as in `write`.
+        """
+        body = given(operations=list(operations), basedOn=None if based_on is None else dict(based_on))
+        target = path("spaces", self.name, "transact")
         options = {"wait": wait, "durability": durability}
         return self._write("POST", target, body, {}, reason, idempotency_key, **options)
 
@@ -304,6 +327,23 @@ class Conflicts:
     def get(self, id: str) -> dict[str, Any]:
         """Returns a conflict with the history around it."""
         conflict: dict[str, Any] = self._http.get(path("conflicts", id))
+        return conflict
+
+    def report(
+        self,
+        space: str,
+        keys: Sequence[str],
+        reason: str,
+        *,
+        severity: str | None = None,
+        dots: Sequence[Mapping[str, JSON]] | None = None,
+    ) -> dict[str, Any]:
+        """
+        Raises a conflict about entries that contradict each other, and returns it. Reporting the same writes again
+        makes no second conflict. Other clients call this `raise`, which is a keyword in Python.
+        """
+        body = given(space=space, keys=keys, reason=reason, severity=severity, dots=dots)
+        conflict: dict[str, Any] = self._http.post(path("conflicts"), body)["conflict"]
         return conflict
 
     def resolve(self, conflict: Mapping[str, Any], choice: Mapping[str, JSON], reason: str | None = None) -> None:

@@ -18,6 +18,7 @@ GROUP_CHARACTERS = 200_000
 class _Write:
     is_done = False
     failure: BaseException | None = None
+    otherwise: Sequence[Mapping[str, JSON]] = ()
 
     def __init__(self, operations: Sequence[Mapping[str, JSON]], wait: str | None, is_followed: bool) -> None:
         self.operations = operations
@@ -34,13 +35,20 @@ class GroupCommit:
         self._waiting: list[_Write] = []
 
     def transact(
-        self, operations: Sequence[Mapping[str, JSON]], *, wait: str | None = None, is_followed: bool = False
+        self,
+        operations: Sequence[Mapping[str, JSON]],
+        *,
+        wait: str | None = None,
+        is_followed: bool = False,
+        otherwise: Sequence[Mapping[str, JSON]] = (),
     ) -> None:
         """
         Does these operations together, or none. If a later write follows them in any case, the call may return while
         another thread is about to send them. If they are refused then, the conditions of the later one fail too.
+        If a condition fails, the operations `otherwise` are tried in their place, before any later write.
         """
         write = _Write(operations, wait, is_followed)
+        write.otherwise = otherwise
         self._waiting.append(write)
         # Another thread sends its own writes at the latest.
         while not write.is_done or (self._waiting and all(one.is_followed for one in self._waiting)):
@@ -94,6 +102,10 @@ class GroupCommit:
         if isinstance(failure, SkeinError) and failure.code not in TEMPORARY and len(group) > 1:
             for write in group:
                 self._send([write])
+            return
+        if isinstance(failure, SkeinError) and failure.code == "version_mismatch" and group[0].otherwise:
+            group[0].operations, group[0].otherwise = group[0].otherwise, ()
+            self._send(group)
             return
         for write in group:
             write.failure = failure

@@ -5,9 +5,10 @@ from __future__ import annotations
 import json
 import re
 from base64 import b64decode, b64encode
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from itertools import islice, pairwise
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 from .asynchronous import awaited, iterated
@@ -54,9 +55,30 @@ class SkeinSaver(BaseCheckpointSaver[int]):
     def get_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
         names = config["configurable"]
         path, id = (names["thread_id"], names.get("checkpoint_ns", "")), names.get("checkpoint_id")
-        # The newest one may lack pieces, if the thread was pruned or deleted while another host went on with it.
+        # The newest one may be deleted while it is read. Then the next one counts.
         found = [self.snapshots.get(*path, id)] if id else self.snapshots.list(*path, page_size=1)
         return next((whole for one in found if one and (whole := self._tuple(one))), None)
+
+    def get_delta_channel_history(self, *, config: RunnableConfig, channels: Sequence[str]) -> Mapping[str, Any]:
+        """
+        LangGraph takes a missing ancestor for the beginning of the thread. This fails with `checkpoint_incomplete` if a
+        channel needs it.
+        """
+        child: CheckpointTuple | None = None
+        remaining = set(channels)
+
+        def get_tuple(config: RunnableConfig) -> CheckpointTuple | None:
+            nonlocal child
+            found = self.get_tuple(config)
+            if found is not None:
+                remaining.difference_update(found.checkpoint["channel_values"])
+            elif child is not None:
+                _check_not_rebuilt(child, remaining)
+            child = found
+            return found
+
+        reader: Any = SimpleNamespace(get_tuple=get_tuple)
+        return BaseCheckpointSaver.get_delta_channel_history(reader, config=config, channels=channels)
 
     def list(
         self,
@@ -126,6 +148,7 @@ class SkeinSaver(BaseCheckpointSaver[int]):
         except SkeinError as refusal:
             if refusal.code != "not_found":
                 raise
+            self.snapshots.check_deleted(snapshot.row)
             return None
         place, parent = snapshot.place, snapshot.parent
         checkpoint = self._load(snapshot.state["checkpoint"])
@@ -142,6 +165,7 @@ class SkeinSaver(BaseCheckpointSaver[int]):
         return self.serde.loads_typed((value[0], b64decode(value[1])))
 
     aget_tuple = awaited(get_tuple)
+    aget_delta_channel_history = awaited(get_delta_channel_history)
     alist = iterated(list)
     aput = awaited(put)
     aput_writes = awaited(put_writes)
@@ -165,6 +189,18 @@ def _base64_of(kind: str, content: bytes) -> str:
         cuts += [found.end(), min(found.end() + int.from_bytes(found[1], "big"), len(content))]
     cuts = [cut - cut % 3 for cut in ([0, 0, len(content)] if kind == "bytes" else cuts)]
     return b" ".join(b64encode(content[start:end]) for start, end in pairwise([*cuts, len(content)])).decode()
+
+
+def _check_not_rebuilt(child: CheckpointTuple, channels: set[str]) -> None:
+    """Fails if a channel is rebuilt from the parent of `child`, which is gone. One without a counter began after it."""
+    channel = min(channels.intersection(child.metadata.get("counters_since_delta_snapshot", ())), default=None)
+    if channel is None:
+        return
+    names = child.config["configurable"]
+    thread, namespace, id = names["thread_id"], names["checkpoint_ns"], names["checkpoint_id"]
+    detail = f"channel {channel} of thread {thread} is rebuilt from checkpoints before {id}, which were deleted"
+    details = {"thread": thread, "namespace": namespace, "id": id, "channel": channel}
+    raise SkeinError(410, {"code": "checkpoint_incomplete", "detail": detail, "details": details})
 
 
 def _metadata_of(snapshot: Snapshot) -> Any:

@@ -11,11 +11,21 @@ from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Se
 from itertools import chain, groupby, islice, repeat
 from os.path import commonprefix
 from typing import TYPE_CHECKING, Any, NamedTuple
-from uuid import uuid4
 
 from .group_commit import GroupCommit
 from .http import JSON, SkeinError, given
-from .texts import MISSING, StoredText, Texts, delete_all, delete_keys, json_of, path_of, read_text
+from .texts import (
+    MISSING,
+    PIECES_AT_ONCE,
+    UNUSED,
+    StoredText,
+    Texts,
+    delete_all,
+    delete_keys,
+    json_of,
+    path_of,
+    read_text,
+)
 
 if TYPE_CHECKING:
     from .client import Space
@@ -27,8 +37,8 @@ REPEATED_CHARACTERS = 4_000
 """Longer values are not repeated in later snapshots, which refer to them. A guess."""
 REMEMBERED_THREADS = 100
 """Threads whose last snapshot is remembered, because the next one is based on it. A guess."""
-MOST_POSTPONED = 2_000
-"""Pieces that one entry names. It then takes half of `limits.valueBytes`."""
+BARRIER_MS = 2_000
+"""How long a pruning waits for members that seem alive. It does not wait for absent ones. Untuned."""
 MOST_TRIES = 3
 """Of a snapshot whose thread is deleted again and again meanwhile. A guess."""
 
@@ -102,7 +112,8 @@ class Snapshots:
         """
         before = self._last.get(place[:2])
         if parent is not None and (before is None or before.place.id != parent):
-            before = self.get(*place[:2], parent)
+            entry = self._space.get(place._replace(id=parent).key)
+            before = None if entry is None else self._read(entry["value"])
         for tries in range(1, MOST_TRIES + 1):
             try:
                 return self._put(place, parent, before if parent else None, (state, values, changed, is_followed))
@@ -159,7 +170,22 @@ class Snapshots:
                 yield snapshot
 
     def _snapshot(self, row: Mapping[str, Any]) -> Snapshot | None:
-        """Returns None if the thread was deleted while another host wrote this snapshot."""
+        """Returns None if the snapshot was deleted while it was read."""
+        snapshot = self._read(row)
+        if snapshot is None:
+            self.check_deleted(row)
+        return snapshot
+
+    def check_deleted(self, row: Mapping[str, Any]) -> None:
+        """Call this if pieces of a snapshot are missing. Fails with `checkpoint_incomplete` if it still exists."""
+        place = Place(row["thread"], row["namespace"], row["id"])
+        if self._space.get(place.key) is not None:
+            detail = f"checkpoint {place.id} of thread {place.thread} refers to pieces that were deleted"
+            details = given(**place._asdict(), parent=row.get("parent"))
+            raise SkeinError(410, {"code": "checkpoint_incomplete", "detail": detail, "details": details})
+
+    def _read(self, row: Mapping[str, Any]) -> Snapshot | None:
+        """Returns None if pieces of the state are missing."""
         place = Place(row["thread"], row["namespace"], row["id"])
         try:
             state = json.loads(read_text(self._space, _parts(place), row["state"]))
@@ -172,7 +198,7 @@ class Snapshots:
         return Snapshot(place, row.get("parent"), row, state, values, pieces)
 
     def load(self, snapshot: Snapshot) -> dict[str, Serialized]:
-        """Reads the values. Fails with `not_found` if the thread was deleted meanwhile."""
+        """Reads the values. Fails with `not_found` if pieces are missing: see `check_deleted`."""
         self._remember(snapshot)
         parts = _parts(snapshot.place)
         return {name: (kind, read_text(self._space, parts, text)) for name, (kind, text) in snapshot.values.items()}
@@ -238,10 +264,13 @@ class Snapshots:
         """
         Deletes all but the last snapshots of each namespace, and what only they needed. `rebuilt` names the values of a
         snapshot that its program rebuilds from earlier ones: those stay too, back to one that has the whole value.
-        Another host may be about to write a snapshot that follows a deleted one. So the pieces stay until the next
-        pruning, which knows the new snapshot.
+        A host that has not seen this pruning may continue from a deleted snapshot, and refer to its pieces. So they are
+        only marked, and a later pruning deletes them once no such host can be left.
         """
-        found = list(self.list(thread))
+        parts = f"parts/{path_of(thread)}"
+        # Read the marks first: a mark that changes from here on protects its piece.
+        marks = list(self._space.list(f"{parts}~unused"))
+        found, results = self._thread(thread)
         by_place = {snapshot.place: snapshot for snapshot in found}
         main = [snapshot.place.id for snapshot in found if snapshot.place.namespace == ""][:keep]
         kept: set[Place] = set()
@@ -251,38 +280,64 @@ class Snapshots:
                 if ":" in namespace and main and snapshot.place.id < main[-1]:
                     continue
                 kept.add(snapshot.place)
-                missing = set(rebuilt(snapshot))
+                missing = set(rebuilt(snapshot) if snapshot.state else ())
                 earlier: Snapshot | None = snapshot
                 while earlier is not None and (missing := missing - earlier.values.keys()):
                     earlier = by_place.get(earlier.place._replace(id=earlier.parent or ""))
                     kept.update([] if earlier is None else [earlier.place])
         dropped = [snapshot for snapshot in found if snapshot.place not in kept]
-        if not dropped:
-            return
         paths = tuple(f"writes/{path_of(*snapshot.place)}" for snapshot in dropped)
-        keys = [snapshot.place.key for snapshot in dropped]
-        needed: set[str] = set().union(*(snapshot.pieces for snapshot in found if snapshot.place in kept))
-        unused: set[str] = set().union(*(snapshot.pieces for snapshot in dropped))
-        for entry in self._space.list(f"writes/{path_of(thread)}"):
-            is_dropped = entry["key"].startswith(paths)
-            (unused if is_dropped else needed).update(_pieces(entry["value"]["writes"]))
-            if is_dropped:
-                keys.append(entry["key"])
-        parts = _parts(found[0].place)
-        pieces: set[str] = set()
-        for entry in self._space.list(f"{parts}~unused/"):
-            keys.append(entry["key"])
-            pieces.update(entry["value"])
-        later = list(unused - needed)
-        if later:
-            self._space.transact([_set(f"{parts}~unused/{uuid4().hex}", later[:MOST_POSTPONED])])
-        gone = [*(pieces - unused - needed), *later[MOST_POSTPONED:]]
-        delete_keys(self._space, [*keys, *(parts + piece for piece in gone)])
+        named = {**{snapshot.place.key: snapshot.pieces for snapshot in found}, **results}
+        keys = [*(snapshot.place.key for snapshot in dropped), *(key for key in results if key.startswith(paths))]
+        # Version 0.3 listed unused pieces in entries `~unused/ID`.
+        lists = {mark["key"]: mark["value"] for mark in marks if mark["key"].startswith(f"{parts}~unused/")}
+        unused: set[str] = set().union(*(named[key] for key in keys), *lists.values())
+        unused = unused.difference(*(named[key] for key in named.keys() - keys))
+        for batch in _batches(unused):
+            self._space.transact(
+                [{"key": parts + UNUSED + piece, "type": "counter", "op": "incr", "by": 1} for piece in batch]
+            )
+        delete_keys(self._space, [*keys, *lists])
+        protected = unused.union(*named.values())
+        marked = {mark["key"].removeprefix(parts + UNUSED): mark for mark in marks if mark["key"] not in lists}
+        self._sweep(thread, {piece: mark["version"] for piece, mark in marked.items() if piece not in protected})
+
+    def _sweep(self, thread: str, due: Mapping[str, str]) -> None:
+        """Deletes marked pieces that no snapshot names. `due` has the version of each mark."""
+        if not due or not self._space._barrier(BARRIER_MS):
+            return
+        # No host can start to refer to these pieces without writing them again, and all earlier references are here.
+        found, results = self._thread(thread)
+        parts = f"parts/{path_of(thread)}"
+        for batch in _batches(set(due).difference(*(snapshot.pieces for snapshot in found), *results.values())):
+            marks = [{"key": parts + UNUSED + piece, "op": "delete", "ifMatch": due[piece]} for piece in batch]
+            try:
+                self._space.transact([*marks, *({"key": parts + piece, "op": "delete"} for piece in batch)])
+            except SkeinError as refusal:
+                # A piece was written or marked again. The next pruning deletes the others.
+                if refusal.code != "version_mismatch":
+                    raise
+
+    def _thread(self, thread: str) -> tuple[Sequence[Snapshot], Mapping[str, frozenset[str]]]:
+        """Returns all snapshots, incomplete ones without state, and the pieces of each entry with results."""
+        found = []
+        for entry in self._space.list(f"checkpoints/{path_of(thread)}"):
+            row = entry["value"]
+            place = Place(thread, row["namespace"], row["id"])
+            found.append(self._read(row) or Snapshot(place, row.get("parent"), row, {}, {}, _pieces(row["state"])))
+        rows = self._space.list(f"writes/{path_of(thread)}")
+        return found, {entry["key"]: _pieces(entry["value"]["writes"]) for entry in rows}
 
     def delete(self, thread: str) -> None:
         for key in [key for key in self._last if key[0] == thread]:
             self._last.pop(key, None)
         delete_all(self._space, *(f"{kind}/{path_of(thread)}" for kind in ("checkpoints", "writes", "parts")))
+
+
+def _batches(pieces: Iterable[str]) -> Iterator[Sequence[str]]:
+    remaining = iter(pieces)
+    while batch := list(islice(remaining, PIECES_AT_ONCE)):
+        yield batch
 
 
 def _drop_oldest(threads: dict[Any, Any]) -> None:

@@ -17,11 +17,11 @@ from threading import Lock
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
+from .group_commit import GroupCommit
 from .http import JSON, SkeinError
 
 if TYPE_CHECKING:
     from .client import Space
-    from .group_commit import GroupCommit
 
 StoredText = str | list[str]
 """The text itself, or the digests of its pieces."""
@@ -32,6 +32,10 @@ FILE_CHARACTERS = 230_000
 """Of a piece in base64, in which each takes one byte. Three of them fit into a transaction."""
 TRANSACTION_BYTES = 700_000
 """Of the pieces in one transaction. With the entry that needs them, it stays below `limits.deltaBytes`."""
+PIECES_AT_ONCE = 250
+"""In one transaction. Each takes up to three of its `limits.transactOperations`."""
+UNUSED = "~unused-"
+"""Stands before a digest in the key that marks a piece for deletion."""
 REMEMBERED_CHARACTERS = 50_000_000
 """Of pieces that this program need not read again. A guess."""
 DELETED_AT_ONCE = 500
@@ -107,19 +111,41 @@ class Texts:
         Writes the pieces, and at last the entries that need them. So a reader finds either the whole text or nothing.
         Each transaction begins with the next operations of `checks`, which can make it fail.
         """
-        batch: list[Mapping[str, JSON]] = []
+        batch: list[str] = []
         size = 0
         for digest, piece in self._pieces.items():
             _remember(digest, piece)
             size += len(piece.encode())
-            if size > TRANSACTION_BYTES:
+            if size > TRANSACTION_BYTES or len(batch) == PIECES_AT_ONCE:
                 # If this did not wait for the disk, a node that restarts before the last transaction could lose it.
-                self._space.transact([*next(checks), *batch])
+                self._transact(next(checks), batch, (), {})
                 batch, size = [], len(piece.encode())
                 options = {}  # Meanwhile the program may have stopped, and nothing follows this write.
-            batch.append({"key": self._prefix + digest, "type": "register", "op": "set", "value": piece})
+            batch.append(digest)
         if batch or operations:
-            self._space.transact([*next(checks), *batch, *operations], **options)
+            self._transact(next(checks), batch, operations, options)
+
+    def _transact(
+        self,
+        checks: Sequence[Mapping[str, JSON]],
+        digests: Sequence[str],
+        operations: Sequence[Mapping[str, JSON]],
+        options: Mapping[str, Any],
+    ) -> None:
+        pieces: list[Mapping[str, JSON]] = [
+            {"key": self._prefix + digest, "type": "register", "op": "set", "value": self._pieces[digest]}
+            for digest in digests
+        ]
+        if not isinstance(self._space, GroupCommit) or not digests:
+            self._space.transact([*checks, *pieces, *operations], **options)
+            return
+        # Snapshots are pruned. Setting an equal value writes nothing, which saves storing a file twice. But only a new
+        # write survives a concurrent deletion, so marked pieces are deleted and written again.
+        marks = [{"key": self._prefix + UNUSED + digest, "op": "delete"} for digest in digests]
+        unmarked = [{**mark, "ifMatch": MISSING} for mark in marks]
+        deletions = [{"key": self._prefix + digest, "op": "delete"} for digest in digests]
+        anew = [*checks, *marks, *deletions, *pieces, *operations]
+        self._space.transact([*checks, *unmarked, *pieces, *operations], otherwise=anew, **options)
 
 
 def _pieces_of(text: str) -> list[str]:

@@ -34,6 +34,22 @@ class Entries(unittest.TestCase):
         space.delete("t/1")
         self.assertIsNone(space.get("t/1"))
 
+    def test_a_write_based_on_a_read_keeps_later_changes(self) -> None:
+        mine, theirs = client.space("based"), connect(agent="other").space("based")
+        for key in "abcd":
+            mine.set(key, {"status": "todo"})
+        read = {entry["key"]: entry["version"] for entry in mine.list()}
+        for key in "abcde":
+            theirs.set(key, {"status": "done"})
+        mine.set("a", {"status": "late"}, based_on=read["a"])
+        mine.transact([{"key": "b", "type": "record", "op": "set", "fields": {"status": "late"}}], based_on=read)
+        asyncio.run(connect_async(agent="agent-py").space("based").set("c", {"status": "late"}, based_on=read["c"]))
+        mine.delete("d", based_on=read["d"])
+        mine.set("e", {"status": "late"}, based_on="")
+        for key in "abce":
+            self.assertEqual([other["agent"] for other in mine.get(key)["concurrent"]], ["other"], key)
+        self.assertEqual(mine.get("d")["value"], {"status": "done"})
+
     def test_a_repeated_write_is_done_once(self) -> None:
         for _ in range(2):
             written = space.write("runs", {"type": "counter", "op": "incr", "by": 1}, idempotency_key="run-1")
@@ -224,6 +240,15 @@ class Work(unittest.TestCase):
         client.conflicts.resolve(client.conflicts.get(conflict["id"]), choice, "ada has it")
         self.assertEqual(space.tasks.get("mail/1")["receipt"], "mail-7")
         self.assertEqual(calls, [])
+
+    def test_a_contradiction_is_reported_once(self) -> None:
+        space.set("plan/deploy", {"text": "Deploy on Friday."})
+        space.set("plan/freeze", {"text": "Freeze all deploys this week."})
+        keys = ["plan/deploy", "plan/freeze"]
+        conflict = client.conflicts.report("fleet", keys, "Friday is within the freeze", severity="high")
+        self.assertEqual((conflict["rule"], conflict["severity"], conflict["keys"]), ("raised", "high", keys))
+        self.assertEqual(client.conflicts.report("fleet", keys, "again")["id"], conflict["id"])
+        client.conflicts.resolve(conflict, {"kind": "keep-both"})
 
     def test_a_provider_that_can_be_asked_is_asked_first(self) -> None:
         calls = []

@@ -202,6 +202,21 @@ class States(unittest.TestCase):
         self.snapshots.prune("t/1", 1, lambda one: ["whole"] if one.place.id == "6" else [])
         self.assertEqual([one.place.id for one in self.snapshots.list("t/1", "")], ["6", "5"])
 
+    def test_a_snapshot_that_lacks_pieces_fails_until_it_is_pruned(self) -> None:
+        self.put("1", text="a")
+        self.snapshots.put(Place("t/1", "", "2"), "1", {"long": "x" * 60_000}, {}, ())
+        for key in entries_of(self.space, "parts/"):
+            if "~" not in key:
+                self.space.delete(key)
+        with patch.dict("skein_client.texts._recent", clear=True):
+            with self.assertRaises(SkeinError) as raised:
+                self.snapshots.get("t/1")
+            self.assertEqual(raised.exception.code, "checkpoint_incomplete")
+            self.assertEqual(raised.exception.details["parent"], "1")
+            self.put("3", "1", text="b")
+            self.snapshots.prune("t/1", 1)
+            self.assertEqual([snapshot.place.id for snapshot in self.snapshots.list("t/1")], ["3"])
+
     def test_a_host_that_goes_on_while_another_one_prunes_keeps_its_branch(self) -> None:
         slow = Snapshots(new_client_space := connect(agent="bob").space(self.space.name))
         text = "x" * 10_000

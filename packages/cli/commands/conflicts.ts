@@ -3,8 +3,9 @@ import { oneLine, sentence, durationText, valueText } from '../../../src/base/re
 import type { Dot } from '../../../src/crdt/dot.ts'
 import type { Choice } from '../../../src/conflicts/record/choice.ts'
 import type { Conflict } from '../../../src/conflicts/decide/evidence.ts'
+import { dotOf } from '../../../src/conflicts/dots.ts'
 import { severities } from '../../../src/conflicts/rules/rule.ts'
-import { choiceText, decidesWords } from '../../../src/conflicts/words.ts'
+import { choiceText, currentText, decidesWords, verdictText } from '../../../src/conflicts/words.ts'
 import type { ConflictView } from '../../../src/node/conflicts/node-conflicts.ts'
 import { historyTexts } from '../../../src/crdt/handles/history-text.ts'
 import type { ArgumentsOf } from '../../../src/service/calls.ts'
@@ -101,6 +102,32 @@ export const conflictCommands: readonly Command[] = [
     async run(call) {
       const conflict = await look(call, await idOf(call))
       return { data: conflict, text: conflictLines(conflict, Date.now()).join('\n') }
+    },
+  },
+  {
+    name: 'conflicts raise',
+    says: 'report entries that contradict each other',
+    more: 'Reporting the same writes again makes no second conflict. The entries stay as they are, and writes to them go on.',
+    args: [{ name: 'SPACE' }, { name: 'KEY', many: true }],
+    options: {
+      reason: { takes: 'TEXT', help: 'Why they contradict each other. Required.' },
+      severity: { takes: 'SEVERITY', help: '`low`, `medium` (the default), `high` or `critical`.' },
+      dot: {
+        takes: 'ORIGIN-SEQ',
+        many: true,
+        help: 'A write that is involved. By default, the newest live writes of each entry.',
+      },
+      ...waitOption,
+    },
+    examples: ["skein conflicts raise plans deploy freeze --reason 'Friday is within the freeze'"],
+    async run(call) {
+      const [space = '', ...keys] = call.args
+      const [reason, severity, wait] = ['reason', 'severity', 'wait'].map((option) => call.text(option))
+      if (reason === undefined) throw new UsageError('--reason must say why the entries contradict each other')
+      const dots = call.has('dot') ? call.texts('dot').map(parseDot) : undefined
+      const answer = await call.client().call('raise', { space, keys, dots, reason, severity, wait })
+      // A report that changed nothing still names its conflict.
+      return { ...done({ ...answer, changed: true }, handled), data: answer }
     },
   },
   {
@@ -203,13 +230,14 @@ function stageText({ stage, owner, snoozed, overdue, dueAt }: Conflict, nowMs: n
 
 /** What happened, the sides, what was said about it, and the command that decides it. */
 export function conflictLines(conflict: Conflict, nowMs: number): string[] {
-  const { id, revision, space, severity, rule, summary, branches, proposals, decisions, task } = conflict
+  const { id, revision, space, severity, rule, summary, branches, proposals, decisions, task, verdicts = [] } = conflict
   const because = (reason: string | undefined): string => (reason === undefined ? '' : ` (${reason})`)
   const sides = branches.map(({ agent, at, reason, did, beside }, index) => {
     const changes = [...did, ...beside].map(({ over, ...part }) => ({ ...part, supersedes: over }))
     const [what] = historyTexts([{ cleared: false, changes }])
     return `side ${index + 1}, ${agent} at ${new Date(at).toISOString()}: ${what}${because(reason)}`
   })
+  const current = task === undefined ? currentText(conflict) : ''
   const decide =
     task?.question === undefined
       ? `conflicts resolve ${short(id)} --revision ${short(revision)} ${conflict.takesPick ? '--pick 1' : '--keep-both'}`
@@ -218,6 +246,8 @@ export function conflictLines(conflict: Conflict, nowMs: number): string[] {
     `conflict ${short(id)} in ${space}, ${severity}, ${stageText(conflict, nowMs)}, found by rule ${rule}`,
     summary,
     ...(task === undefined ? sides : [`input: ${valueText(task.input)}`]),
+    ...(current === '' ? [] : [`now: ${current}`]),
+    ...verdicts.map(verdictText),
     ...proposals.map(({ agent, choice, reason }) => {
       return `proposed by ${agent}: ${choiceText(choice, branches)}${because(reason)}`
     }),
@@ -225,7 +255,10 @@ export function conflictLines(conflict: Conflict, nowMs: number): string[] {
       return `decided by ${agent}: ${choiceText(choice, branches)}${because(reason)}`
     }),
     ...(conflict.state === 'open'
-      ? [`${conflict.advice} ${sentence(decidesWords[conflict.decides])}`, `${programName} ${decide} --reason '…'`]
+      ? [
+          `${conflict.advice} ${sentence(decidesWords[conflict.isEscalated ? 'person' : conflict.decides])}`,
+          `${programName} ${decide} --reason '…'`,
+        ]
       : []),
   ].map(oneLine)
 }
@@ -352,6 +385,13 @@ function choiceOf(call: Call, { branches }: Conflict): Choice {
     default:
       return { kind: 'keep-both' }
   }
+}
+
+function parseDot(text: string): Dot {
+  const [, origin, seq] = /^(.*)-(\d+)$/.exec(text) ?? []
+  const dot = dotOf(origin, Number(seq))
+  if (dot === undefined) throw new UsageError(`--dot must be ORIGIN-SEQ with a decimal SEQ, not ${text}`)
+  return dot
 }
 
 function sideOf(option: string, text: string, branches: Conflict['branches']): Dot {

@@ -36,6 +36,13 @@ const writeOptions: Options = {
 /** For writes that cannot expire: deletions, counters and claims. */
 const { ttl: _ttl, ...lastingOptions } = writeOptions
 
+const basedOnOption: Options = {
+  'based-on': {
+    takes: 'VERSION',
+    help: 'The version that you read with `get --json`, or "" if there was no entry. Later changes count as concurrent.',
+  },
+}
+
 /** The most entries that a node lists in one answer. */
 const pageEntries = 1000
 
@@ -86,7 +93,7 @@ export const entryCommands: readonly Command[] = [
     says: 'set fields of a record, or the value of a register',
     more: `FIELD=VALUE sets fields of a record and leaves the others. --value sets a register. Values are read as JSON if possible, otherwise as text: 5 is a number, five is a text. For a nested field, write owner='{"name": "ada"}': the other fields of owner stay.`,
     args: [space, key, { name: 'FIELD=VALUE', many: true, optional: true }],
-    options: { value: { takes: 'VALUE', help: 'Set a register to this value.' }, ...writeOptions },
+    options: { value: { takes: 'VALUE', help: 'Set a register to this value.' }, ...writeOptions, ...basedOnOption },
     examples: ['skein set tasks t-42 status=doing priority=2', 'skein set config region --value eu-1'],
     async run(call) {
       const value = call.text('value')
@@ -104,7 +111,7 @@ export const entryCommands: readonly Command[] = [
     name: 'del',
     says: 'delete an entry',
     args: [space, key],
-    options: lastingOptions,
+    options: { ...lastingOptions, ...basedOnOption },
     examples: ['skein del tasks t-42'],
     async run(call) {
       const asked = writing(call)
@@ -332,7 +339,7 @@ function writing(call: Call) {
     const text = call.text(name)
     return text === undefined ? undefined : timeOf(text, 's')
   })
-  return { wait, reason, durability, ifMatch, timeoutMs, ttlMs }
+  return { wait, reason, durability, ifMatch, basedOn: call.text('based-on'), timeoutMs, ttlMs }
 }
 
 /** The node may wait for so long before it answers. */

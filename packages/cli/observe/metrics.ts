@@ -72,7 +72,7 @@ export const metricTable = {
   conflict_age_seconds: gauge(['severity'], 'Age of the oldest open conflict of each severity, or 0.'),
   conflict_errands_total: counter(
     ['kind', 'outcome'],
-    'External actions for conflicts that this node performed for the fleet: notified a target (`notify`), asked a resolver (`ask`) or ran a command (`run`).',
+    'External actions for conflicts that this node performed for the fleet: notified a target (`notify`), asked a resolver (`ask`) or a detector (`detect`), or ran a command (`run`).',
   ),
   budget_available: gauge(
     ['space', 'budget'],

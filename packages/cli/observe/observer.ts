@@ -70,7 +70,8 @@ export function observerOf({ log, metrics, tracing }: ObserverParts): Observer {
   metrics.counter('conflicts_total', { rule: 'field', outcome: 'opened' })
   metrics.counter('conflicts_settled_total', { rule: 'field', by: 'policy' })
   metrics.counter('conflict_repeats_total', { rule: 'field' })
-  for (const kind of ['notify', 'ask', 'run']) metrics.counter('conflict_errands_total', { kind, outcome: 'done' })
+  for (const kind of ['notify', 'ask', 'detect', 'run'])
+    metrics.counter('conflict_errands_total', { kind, outcome: 'done' })
   for (const why of reasons) {
     metrics.counter('questions_total', { why })
     metrics.histogram('question_wait_seconds', { why, by: 'agent' })
@@ -265,6 +266,7 @@ function told(event: MachineEvent, log: Loggers, metrics: Metrics): void {
       return log.node.error({ code: event.code }, event.reason)
     case 'arbiter':
     case 'refused':
+    case 'rescued':
     case 'presence':
     case 'word':
     case 'workflow':

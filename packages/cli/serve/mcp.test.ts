@@ -59,6 +59,17 @@ async function agent(
   }
 }
 
+test('[M37] an edit of a passage that changed after the agent read it raises a conflict', async () => {
+  await using it = await served(await openNode({ memory: true }))
+  const docs = it.node.space('docs')
+  await using ada = await agent('claude-code', ['--tools', 'docs'], {}, { SKEIN_NODE: it.server.url })
+  docs.text('plan').insert(0, 'Deploy on Friday.')
+  await ada.call('read_document', { key: 'plan' })
+  docs.text('plan').replace('Friday', 'Monday')
+  expect(await ada.call('edit_document', { key: 'plan', find: 'on Mon', replace: 'by Sun' })).toEqual({ edited: true })
+  await expect.poll(() => docs.text('plan').get().conflicts, { timeout: 15_000 }).toHaveLength(1)
+})
+
 test.each([
   ['2025', {}],
   ['2026', { versionNegotiation: { mode: { pin: '2026-07-28' } } }],

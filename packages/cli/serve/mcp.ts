@@ -123,10 +123,11 @@ function serversFor(call: Call, suffix: string): () => Promise<Server> {
 
 /** Clients begin with questions that need no node, and show its absence best as the error of a call. */
 async function withoutNode(call: Call, why: Error): Promise<Duplex> {
-  const [{ duplexPair }, { serveLines }, { toolSetsIn }] = await Promise.all([
+  const [{ duplexPair }, { serveLines }, { toolSetsIn }, { ReadVersions }] = await Promise.all([
     import('node:stream'),
     import('../../../src/service/mcp/lines.ts'),
     import('../../../src/service/mcp/server.ts'),
+    import('../../../src/service/mcp/read-versions.ts'),
   ])
   const [near, far] = duplexPair()
   const refuse = (): never => {
@@ -135,7 +136,8 @@ async function withoutNode(call: Call, why: Error): Promise<Duplex> {
   }
   const sets = toolSetsIn(call.text('tools'))
   const options = { input: far, output: far, maxBufferSize: limits.streamMessageBytes * 2, sets, space: undefined }
-  void serveLines({ ...options, agentOf: () => undefined, ask: async () => refuse(), watch: refuse }).then(() =>
+  const reads = { versions: new ReadVersions(), caller: '' }
+  void serveLines({ ...options, reads, agentOf: () => undefined, ask: async () => refuse(), watch: refuse }).then(() =>
     far.end(),
   )
   return near.on('error', () => undefined)

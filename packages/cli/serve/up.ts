@@ -223,7 +223,7 @@ export async function start(
   }
 }
 
-/** The configured targets, resolvers and actions for conflicts. */
+/** The configured targets, resolvers, detectors and actions for conflicts. */
 function workflowOf(config: ConfigValues, log: Loggers): WorkflowOptions {
   const { conflictTargets, conflictResolvers, conflictActions, conflictSecret: secret } = config
   const signing = { ...(secret !== undefined && { secret }), allowPrivate: config.conflictPrivate === 'on' }
@@ -234,10 +234,19 @@ function workflowOf(config: ConfigValues, log: Loggers): WorkflowOptions {
   }
   const byName = (all: ConfigValues['conflictActions']): Record<string, WebhookOptions | CommandOptions> =>
     Object.fromEntries(all.map(({ name, at }) => [name, called(at)]))
+  const {
+    conflictModel: model,
+    conflictModelUrl: url,
+    conflictModelKey: key,
+    conflictModelTokens: tokensPerDay,
+  } = config
+  const hasModel = model !== undefined && url !== undefined && tokensPerDay !== undefined
+  const chat = hasModel && { chat: { model, url, tokensPerDay, ...(key !== undefined && { key }) } }
   return {
     ...(config.consoleUrl !== undefined && { consoleUrl: config.consoleUrl }),
     targets: conflictTargets.map((at) => (at === 'log' ? { name: at, tell } : { name: shortName(at), ...called(at) })),
-    resolvers: byName(conflictResolvers),
+    resolvers: { ...byName(conflictResolvers), ...chat },
+    detectors: { ...byName(config.conflictDetectors), ...chat },
     actions: byName(conflictActions),
   }
 }

@@ -85,7 +85,8 @@ function Shown({ conflict: known }: { readonly conflict: Conflict }): VNode {
       isOpen &&
       html`<div class="facts">
         <span class=${isUrgent(conflict, nodeNow()) ? 'danger strong' : ''}>due <${Time} far at=${dueAt} /></span
-        ><span>${decidesWords[decides]}</span>${task === undefined && html`<span>${safeWords[safe]}</span>`}<span
+        ><span>${decidesWords[conflict.isEscalated ? 'person' : decides]}</span
+        >${task === undefined && html`<span>${safeWords[safe]}</span>`}<span
           >${owner === undefined ? 'assigned to nobody' : `assigned to ${owner}`}</span
         >
       </div>`

@@ -1,7 +1,7 @@
 /** What a decision is based on: both sides beside each other, or the task that asks, and what happened around it. */
 import type { VNode } from 'preact'
 import type { BranchEvidence, Conflict, Difference } from '../../../src/conflicts/decide/evidence.ts'
-import { isSameDot } from '../../../src/conflicts/words.ts'
+import { currentText, isSameDot } from '../../../src/conflicts/words.ts'
 import type { ConflictHistoryItem } from '../../../src/node/conflicts/node-conflicts.ts'
 import { historyTexts } from '../../../src/crdt/handles/history-text.ts'
 import { attemptRow } from '../../../src/service/words/tasks.ts'
@@ -70,6 +70,14 @@ function Sides({
         ${branches.some(({ reason }) => reason !== undefined) && row('why', ({ reason }) => reason ?? 'not said')}
         ${row('when', ({ at }) => html`<${Time} at=${at} />`)}
         ${row('had seen', (branch) => seenText(branch, conflict, items))}
+        ${
+          conflict.state === 'open' &&
+          apart.some(({ current }) => current.length > 0) &&
+          html`<tr class="soft">
+            <th scope="row">now</th>
+            <td colspan=${branches.length}>${currentText(conflict)}</td>
+          </tr>`
+        }
         ${
           equal.length > 0 &&
           html`<tr class="soft">

@@ -13,7 +13,7 @@ import type { ClaimState } from '../../../src/crdt/types/claim.ts'
 import { typeNamed, typeOf, types } from '../../../src/crdt/types/all-types.ts'
 import { workload } from './crdt-workload.ts'
 import type { Space } from '../../../src/replica/space.ts'
-import { takesPick } from '../../../src/conflicts/decide/resolve.ts'
+import { takesPick, takesValue } from '../../../src/conflicts/decide/resolve.ts'
 import { declareRules } from '../../../src/conflicts/rule-set.ts'
 import type { CustomFunctions } from '../../../src/conflicts/rules/custom.ts'
 import { caseIdOf } from '../../../src/conflicts/keys.ts'
@@ -66,6 +66,7 @@ const expectedRefusals: ReadonlySet<string> = new Set([
   'busy',
   'too_large',
   'entry_held',
+  'constraint_violation',
   'schema_violation',
 ])
 
@@ -125,6 +126,7 @@ const moreRules = declareRules([
   { rule: 'field', safe: 'hold' },
   { rule: 'delete' },
   { rule: 'schema', schema: { not: { required: ['a', 'b'] } } },
+  { rule: 'unique', name: 'unique c', prefix: 'record/', field: 'c' },
   { rule: 'text' },
   { rule: 'document', safe: 'hold' },
   { rule: 'custom', function: 'one x', functionVersion: 1 },
@@ -160,9 +162,14 @@ function decide(
   if (open.length === 0) return undefined
   const known = chance.pick(open)
   const { id, revision, branches } = known
-  const drawn = chance.pick(['pick', 'pick', 'keep-both', 'dismiss'] as const)
-  const kind = drawn === 'pick' && !takesPick(known) ? 'keep-both' : drawn
-  const choice = kind === 'pick' ? { kind, branch: chance.pick(branches) } : { kind }
+  const drawn = chance.pick(['pick', 'pick', 'write', 'keep-both', 'dismiss'] as const)
+  const isWritable = takesValue(known) && conflicts.cases(space).endedBecause(known) === undefined
+  const kind = (drawn === 'pick' && !takesPick(known)) || (drawn === 'write' && !isWritable) ? 'keep-both' : drawn
+  const choice = {
+    kind,
+    ...(kind === 'pick' && { branch: chance.pick(branches) }),
+    ...(kind === 'write' && { value: 'decided' }),
+  }
   summary.push(`settles ${id.slice(0, 8)}: ${kind}`)
   return conflicts.cases(space).resolve(id, { choice, revision, agent, reason: 'by chance' }, nowMs)
 }

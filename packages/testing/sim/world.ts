@@ -284,6 +284,7 @@ export class World implements Scene {
       const { conflicts, replica } = (host.current as Life).machine
       const found = replica.spaces.some((space) => (conflicts?.cases(space).pending.length ?? 0) > 0)
       if (found) return `node ${host.index} has found what is on no record`
+      if (replica.deletions.unrescued.size > 0) return `node ${host.index} still searches a deleted space`
     }
     for (const host of this.#core) {
       for (const other of this.#core) {

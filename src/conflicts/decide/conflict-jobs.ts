@@ -8,6 +8,7 @@
  */
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
+import { none } from '../../base/short-lists.ts'
 import { covers } from '../../crdt/dot.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
@@ -21,7 +22,7 @@ import { markIn, markOperation, markPath, type JobMark, type JobOutcome, type Ma
 import type { Severity } from '../rules/rule.ts'
 import { groupOf } from './notice-groups.ts'
 import { actionTask, addOutside, outsideKey, readOutside, type OutsideTask } from './outside-tasks.ts'
-import { stepOf, type PolicyStep } from './policy.ts'
+import type { PolicyStep } from './policy.ts'
 import { isQuestion, taskEntry, taskOf } from './questions.ts'
 import type { SpaceCases } from './space-cases.ts'
 
@@ -34,6 +35,7 @@ export interface Abilities {
   readonly targets: number
   readonly resolvers: ReadonlySet<string>
   readonly actions: ReadonlySet<string>
+  readonly detectors?: ReadonlySet<string>
 }
 
 export const noAbilities: Abilities = { targets: 0, resolvers: new Set(), actions: new Set() }
@@ -58,6 +60,8 @@ interface Subject {
   readonly waits: Map<string, number>
   /** Wall time of the first look at it. */
   seenMs: number | undefined
+  /** When one of its entries last changed, or when it was first seen to have ended. */
+  changedAtMs: number | undefined
   /** When to look at it again. */
   atMs: number
 }
@@ -90,6 +94,8 @@ const writer = { agent: 'skein', reason: 'errand' }
 const looksAtOnce = 100
 /** Later times are rounded up to this, so that cases that are due together are found together. */
 const tickMs = 1_000
+/** A case closes only after its entries were unchanged for this long, so a hot key keeps one case instead of making many. Untuned. */
+const quietMs = 1_000
 /** A living node that took a job has this long to finish it. Longer than all retries of a call. */
 const deadlineMs = 30 * 60_000
 /** An extra wait before taking over from a dead node: after a partition, its marks arrive before it counts as living again. */
@@ -144,17 +150,35 @@ export class ConflictJobs {
    * A case may need something. A decision to run an action is watched by every node, and every node can end a question.
    */
   look(space: Space, id: string, known?: Case): void {
+    const cases = this.#config.cases(space)
     const isAsked = known?.state === 'open' && isQuestion(known)
-    if (isAsked) this.#config.cases(space).questions.open.set(id, [taskOf(known)])
-    if (isAsked || !this.isIdle(space) || isToRun(known)) this.watch(space, id)
+    if (isAsked) cases.questions.open.set(id, [taskOf(known)])
+    else if (known !== undefined) cases.openByKey.set(id, known.state === 'open' ? keysOf(known) : none)
+    const hasWork = isAsked || !this.isIdle(space) || isToRun(known)
+    if (hasWork || (known !== undefined && cases.endedBecause(known) !== undefined)) this.watch(space, id)
+  }
+
+  /** An entry of an open case has changed. The case is examined once the entry has been quiet for a while. */
+  entryChanged(space: Space, id: string, nowMs: number): void {
+    const subject = this.#subject(space, id)
+    subject.changedAtMs = nowMs
+    if (subject.atMs <= nowMs + quietMs + tickMs) return
+    this.#put(subject, nowMs + quietMs)
+    this.wakeAt = Math.min(this.wakeAt, this.#laterAt)
+  }
+
+  #subject(space: Space, id: string): Subject {
+    let subject = this.#subjects.get(`${space.id} ${id}`)
+    if (subject === undefined) {
+      subject = { space, id, waits: new Map(), seenMs: undefined, changedAtMs: undefined, atMs: Infinity }
+      this.#put(subject, Infinity)
+    }
+    return subject
   }
 
   /** The case may have jobs: look at it soon. */
   watch(space: Space, id: string): void {
-    const known = this.#subjects.get(`${space.id} ${id}`)
-    const subject = known ?? { space, id, waits: new Map(), seenMs: undefined, atMs: Infinity }
-    if (known === undefined) this.#put(subject, Infinity)
-    this.#ready.add(subject)
+    this.#ready.add(this.#subject(space, id))
     this.wakeAt = -Infinity
   }
 
@@ -200,17 +224,18 @@ export class ConflictJobs {
     const { workflow } = cases
     const known = cases.read(id)
     if (known === undefined || !cases.isOnRecord(id)) return undefined
-    // This needs no news: if the task asks again elsewhere, the write behind that opens the case again.
-    if (known.state === 'open' && isQuestion(known) && cases.questions.asking(known) === undefined) {
-      const atMs = this.#turn(subject, `end ${known.revision}`, id, nowMs, nowMs)
+    // This needs no news: a branch that arrives later opens the case again, and a concurrent decision takes precedence.
+    const endedBecause = cases.endedBecause(known)
+    if (endedBecause !== undefined) {
+      const dueMs = (subject.changedAtMs ??= nowMs) + (isQuestion(known) ? 0 : quietMs)
+      const atMs = this.#turn(subject, `end ${known.revision}`, id, dueMs, nowMs)
       if (atMs > nowMs) return atMs
-      return refusalOf(() => cases.closeQuestion(known, wallMs)) && nowMs + tickMs
+      return refusalOf(() => cases.close(known, endedBecause, wallMs)) && nowMs + tickMs
     }
     const handling = cases.handling(known, wallMs)
     if (!this.#isCurrent(space, handling.raisedAt, nowMs)) return nowMs + tickMs
     const keys = keysOf(known)
-    const asked = (resolver: string): boolean => isEnded(this.#mark(space, id, jobNames.ask(resolver, known.revision)))
-    const step = stepOf(known, keys, handling, workflow, cases.repeats(known), asked)
+    const step = cases.step(known, handling)
     const toSteady = this.#toSteady(subject, handling.raisedAt, nowMs, wallMs)
     let next = Infinity
     if (step.kind === 'settle') {

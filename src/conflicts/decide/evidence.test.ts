@@ -63,12 +63,13 @@ test('[M2] the summary says if one agent wrote on two nodes', () => {
   expect(here.all()[0]?.summary).toMatch(/^ada, at 2 places, acted on k without knowing of one another: /)
 })
 
-test('[M4] a long value beside the compared ones is left out of the evidence', () => {
+test('[M4] a long value beside the compared ones is named without its value', () => {
   const long = 'x'.repeat(5_000)
   const conflict = clash(refunds, undefined, { a: 1, mail: long, receipt: 're_1' }, { a: 1, receipt: 're_2' })
   const cells = conflict.differences.map(({ path, branches }) => [path, branches.map(({ value }) => value)])
   expect(cells).toEqual([
     [['receipt'], ['re_1', 're_2']],
     [['a'], [1, 1]],
+    [['mail'], [undefined]],
   ])
 })

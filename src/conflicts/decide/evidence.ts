@@ -4,21 +4,28 @@ import { limits } from '../../base/limits.ts'
 import { valueIn } from '../../base/msgpack.ts'
 import { listText } from '../../base/readable.ts'
 import type { Value } from '../../base/value.ts'
-import { hasDot } from '../../crdt/merge-cell.ts'
+import { hasDot, type Sibling } from '../../crdt/merge-cell.ts'
 import { timeToMs } from '../../crdt/clock.ts'
-import type { Written } from '../../crdt/type.ts'
+import { written, type Written } from '../../crdt/type.ts'
 import { valueOfPath } from '../../crdt/types/reading.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import { duplicateRisk } from '../../tasks/answers.ts'
 import { taskView, type TaskView } from '../../tasks/view.ts'
 import { keysOf, type Branch, type BranchPart, type Case } from '../record/case.ts'
 import { belowLog } from '../find/below-log.ts'
+import { unchecked } from '../find/unchecked.ts'
 import { plainDot } from '../dots.ts'
 import { dot } from '../record/choice.ts'
 import { decisionFields, handlingFields, type Handling } from '../record/case-queue.ts'
+import { hasFields } from '../rules/deletion.ts'
+import type { SpaceView } from '../rules/space-view.ts'
+import { siblingsAt } from './dispute.ts'
+import { deletedSpace } from '../record/rescued.ts'
 import { isQuestion } from './questions.ts'
 import { takesPick, takesValue } from './resolve.ts'
 import { deciders, safeOutcomes, severities, type RuleKind } from '../rules/rule.ts'
+import { conflictVerdict } from '../record/verdicts.ts'
+import { meaning, raised } from '../rules/meaning.ts'
 import { question } from '../rules/question.ts'
 import { ruleKind } from '../rules/all-rules.ts'
 import { jsonValue, listOf, object, oneOf, text, truth, whole, type Sent, type ValueOf } from '../../base/schema.ts'
@@ -58,6 +65,11 @@ export const disputedCell = object({
     description: 'The values before, as far as history still has them.',
   },
   branches: listOf(object({ dot, act: text, 'value?': jsonValue })),
+  current: {
+    ...listOf(object({ dot, agent: text, at: whole, 'value?': jsonValue })),
+    description:
+      'Of an open conflict about a record or register: the values that the cell holds now, the visible one last. Long values are left out.',
+  },
 })
 export interface Difference extends Sent<ValueOf<typeof disputedCell>> {}
 
@@ -77,7 +89,7 @@ export const conflictFields = {
   safe: oneOf(safeOutcomes, 'What holds until there is a decision.'),
   decides: oneOf(deciders),
   state: oneOf(['open', 'settled']),
-  revision: { ...text, description: 'Changes with each branch and each decision.' },
+  revision: { ...text, description: 'Changes with each branch, each decision, and each write to one of the entries.' },
   subject: listOf(jsonValue),
   'task?': {
     ...taskView,
@@ -87,6 +99,10 @@ export const conflictFields = {
   branches: listOf(branchEvidence),
   more: { ...truth, description: 'There were more branches than are kept.' },
   differences: listOf(disputedCell),
+  'verdicts?': {
+    ...listOf(conflictVerdict),
+    description: 'The agents or the detector that raised it, with their reasons.',
+  },
   duplicateRisk: oneOf(['none', 'high'], '`high`: each branch may have acted on the outside world.'),
   advice: { ...text, description: 'What to do next.' },
   takesPick: { ...truth, description: '`pick` is possible: one branch can replace all.' },
@@ -98,6 +114,10 @@ export const conflictFields = {
     ...whole,
     description: 'How many conflicts of the same rule and prefix were settled in the day before, as far as known here.',
   },
+  isEscalated: {
+    ...truth,
+    description: 'It blocks writes, and no policy or resolver will decide it, so it waits for people.',
+  },
   isRepeated: { ...truth, description: 'It recurs so often that its cause should be fixed.' },
   firstAt: whole,
   lastAt: whole,
@@ -107,13 +127,14 @@ export const conflict = { ...object(conflictFields), title: 'Conflict' }
 export interface Conflict extends Sent<ValueOf<typeof conflict>> {}
 
 export function evidenceOf(
-  space: string,
+  space: Pick<SpaceView, 'entry'> & { readonly name: string },
   known: Case,
-  { repeats, alike }: Pick<Conflict, 'repeats' | 'alike'>,
+  { repeats, alike, isEscalated }: Pick<Conflict, 'repeats' | 'alike' | 'isEscalated'>,
   handling: Handling,
   task?: TaskView,
 ): Conflict {
-  const kind: Partial<RuleKind> | undefined = known.kind === belowLog.name ? belowLog : ruleKind(known.kind)
+  const kind: Partial<RuleKind> | undefined =
+    [belowLog, deletedSpace, raised, unchecked].find(({ name }) => name === known.kind) ?? ruleKind(known.kind)
   const { branches, decisions, unsettled, ancestors: _, target: __, after: ___, ...facts } = known
   // That many tasks wait for an approval is no fault.
   const isRepeated = !isQuestion(known) && (repeats >= limits.repeatedConflicts || alike >= limits.alikeConflicts)
@@ -124,7 +145,7 @@ export function evidenceOf(
     ...handling,
     // The question names somebody. A person may have given it to somebody else.
     owner: handling.owner ?? task?.question?.owner,
-    space,
+    space: space.name,
     ...facts,
     says,
     summary: task === undefined ? summaryOf(known, keys, says) : `${task.id}: ${task.says}`,
@@ -144,7 +165,7 @@ export function evidenceOf(
         settled: !unsettled.includes(branch),
       }
     }),
-    differences: differencesOf(known),
+    differences: differencesOf(space, known),
     duplicateRisk: isQuestion(known) ? duplicateRisk(known.subject[1]) : kind?.actsOutside === true ? 'high' : 'none',
     advice: task?.question?.advice ?? adviceOf(known, kind, isRepeated),
     takesPick: takesPick(known),
@@ -154,6 +175,7 @@ export function evidenceOf(
     }),
     repeats,
     alike,
+    isEscalated,
     isRepeated,
     firstAt: Math.min(...times),
     lastAt: Math.max(...times),
@@ -193,7 +215,7 @@ function cellName({ key, type, path }: BranchPart): string {
   return `${key} ${type} ${path}`
 }
 
-function differencesOf({ branches, ancestors }: Case): Difference[] {
+function differencesOf(space: Pick<SpaceView, 'entry'>, { branches, ancestors, state }: Case): Difference[] {
   const cells = new Map<
     string,
     { readonly cell: BranchPart; readonly changes: { branch: Branch; part: BranchPart }[] }
@@ -231,7 +253,15 @@ function differencesOf({ branches, ancestors }: Case): Difference[] {
     branches: changes.map(({ branch, part: { act, value } }) => {
       return { dot: plainDot(branch), act, value: value && valueIn(value) }
     }),
+    current:
+      state === 'open' && hasFields(cell.type)
+        ? siblingsAt(space, cell).slice(-limits.caseBranches).map(currentValue)
+        : [],
   }))
+}
+
+function currentValue(sibling: Sibling): Earlier {
+  return written(sibling, sibling.value.length > limits.caseValueBytes ? undefined : valueIn(sibling.value))
 }
 
 function isSameChange(a: BranchPart, b: BranchPart): boolean {
@@ -239,9 +269,11 @@ function isSameChange(a: BranchPart, b: BranchPart): boolean {
   return equalBytes(a.value, b.value)
 }
 
-function summaryOf({ kind, branches }: Case, keys: readonly string[], says: string): string {
+function summaryOf({ kind, branches, subject }: Case, keys: readonly string[], says: string): string {
   const what = listText(keys)
-  if (kind === question.name || kind === belowLog.name) return `${what}: ${says}.`
+  if (kind === unchecked.name)
+    return `Not checked by ${listText(subject.filter((name) => typeof name === 'string'))}: ${says}.`
+  if ([question, belowLog, deletedSpace, raised, meaning].some(({ name }) => name === kind)) return `${what}: ${says}.`
   const agents = [...new Set(branches.map(({ agent }) => agent))]
   const last = branches.at(-1)?.agent ?? ''
   const others = agents.filter((agent) => agent !== last)

@@ -1,5 +1,5 @@
 /**
- * The work of conflicts outside: an action undoes something, or a resolver is asked. Each is a task of the system. So it survives its node, is
+ * The work of conflicts outside: an action undoes something, or a resolver or detector is asked. Each is a task of the system. So it survives its node, is
  * repeated under one key, and an action that fails is a question to a person. Nodes that have the endpoint work on it: see
  * `src/node/conflicts/outside-work.ts`.
  */
@@ -13,11 +13,11 @@ import { compensationKey, type Compensation } from '../record/case-queue.ts'
 import type { Case } from '../record/case.ts'
 
 export interface OutsideTask {
-  readonly what: 'action' | 'resolver'
-  /** Of the action or resolver. */
+  readonly what: 'action' | 'resolver' | 'detector'
+  /** Of the action, resolver or detector. */
   readonly name: string
   readonly conflict: string
-  /** The idempotency key of an action, or the revision that a resolver is asked about. */
+  /** The idempotency key of an action, or the revision that a resolver is asked about. Empty for a detector. */
   readonly key: string
 }
 
@@ -26,7 +26,8 @@ export function outsideName(what: OutsideTask['what'], name: string): string {
 }
 
 export function outsideKey({ what, name, conflict, key }: OutsideTask): string {
-  return keyOfTask(`${outsideName(what, name)}/${what === 'action' ? key : `${conflict}/${key}`}`)
+  const id = { action: key, resolver: `${conflict}/${key}`, detector: conflict }[what]
+  return keyOfTask(`${outsideName(what, name)}/${id}`)
 }
 
 /** An action takes effect once for each key, however often it is called. */

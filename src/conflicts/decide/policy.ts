@@ -88,7 +88,11 @@ export const noWorkflow: Workflow = { people: [], dueMs: usualDueMs, policies: [
 
 /** The system writes under these names, so no program may use them. */
 export function isReservedAgent(agent: string): boolean {
-  return agent.startsWith('policy:') || agent.startsWith('resolver:')
+  return agent.startsWith('policy:') || agent.startsWith('resolver:') || agent.startsWith('detector:')
+}
+
+export function detectorAgent(name: string): string {
+  return `detector:${name}`
 }
 
 export function resolverAgent(name: string): string {
@@ -166,20 +170,26 @@ export type PolicyStep =
 
 const nothing: PolicyStep = { kind: 'nothing' }
 
-/** `wasAsked` tells whether a resolver has answered for this revision, or has failed to. */
+interface PolicyInputs {
+  /** Whether a resolver has answered for this revision, or has failed to. */
+  readonly wasAsked: (resolver: string) => boolean
+  /** The branches that may be picked, oldest first. */
+  readonly sides: () => readonly Branch[]
+}
+
 export function stepOf(
   known: Case,
   keys: readonly string[],
   handling: Handling,
   { people, policies }: Workflow,
   repeats: number,
-  wasAsked: (resolver: string) => boolean,
+  { wasAsked, sides }: PolicyInputs,
 ): PolicyStep {
   const isBeingHandled = (handling.snoozed ?? handling.owner ?? handling.acknowledged) !== undefined
   if (known.state !== 'open' || known.more || isLeftToPeople(repeats) || isBeingHandled) return nothing
   for (const policy of policies) {
     if (!applies(policy, known, keys)) continue
-    const choice = choiceBy(policy, known, handling, people)
+    const choice = choiceBy(policy, known, handling, people, sides)
     if (choice !== undefined) {
       return { kind: 'settle', policy: policy.name, choice, atMs: handling.raisedAt + policy.afterMs }
     }
@@ -206,15 +216,21 @@ function mayDecide({ decisions, contradictory }: Case, people: readonly string[]
   return !contradictory && !decisions.some(({ agent }) => includesAgent(people, agent))
 }
 
-function choiceBy(policy: Policy, known: Case, handling: Handling, people: readonly string[]): Choice | undefined {
-  if (policy.settle === 'person') return choiceOfPerson(known, people)
+function choiceBy(
+  policy: Policy,
+  known: Case,
+  handling: Handling,
+  people: readonly string[],
+  sides: PolicyInputs['sides'],
+): Choice | undefined {
+  if (policy.settle === 'person') return choiceOfPerson(known, people, sides)
   if (!mayDecide(known, people)) return undefined
   switch (policy.settle) {
     case 'accept':
       return accepted(policy, handling.proposals)
     case 'keep-first':
     case 'keep-last':
-      return takesPick(known) ? pick(known.branches.at(policy.settle === 'keep-first' ? 0 : -1)) : undefined
+      return takesPick(known) ? pick(sides().at(policy.settle === 'keep-first' ? 0 : -1)) : undefined
     case 'compensate':
       return { kind: 'compensate', action: policy.action as string }
     case 'keep-both':
@@ -241,7 +257,7 @@ function common(all: readonly { readonly choice: Choice }[]): Choice | undefined
 /**
  * The choice that all persons have made. If none has decided yet: the only branch that a person wrote and no other person has overwritten.
  */
-function choiceOfPerson(known: Case, people: readonly string[]): Choice | undefined {
+function choiceOfPerson(known: Case, people: readonly string[], sides: PolicyInputs['sides']): Choice | undefined {
   const isOfPerson = ({ agent }: { readonly agent: string }): boolean => includesAgent(people, agent)
   const decided = known.decisions.filter(isOfPerson)
   const last = decided.at(-1)
@@ -252,7 +268,7 @@ function choiceOfPerson(known: Case, people: readonly string[]): Choice | undefi
     return last.choice.operations === undefined ? common(decided) : undefined
   }
   if (!takesPick(known)) return undefined
-  const written = known.branches.filter(isOfPerson)
+  const written = sides().filter(isOfPerson)
   const current = written.filter(
     (branch) => !written.some(({ parts }) => parts.some(({ over }) => hasDot(over, branch))),
   )

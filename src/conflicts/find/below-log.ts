@@ -15,7 +15,7 @@ import { dotName } from '../dots.ts'
 import { Edits, deltasBehind, touchOf, type Put } from '../rules/edits.ts'
 import { branchOf } from './finding-builder.ts'
 import { deletion, hasFields } from '../rules/deletion.ts'
-import type { ConflictRule, RuleKind, Values } from '../rules/rule.ts'
+import { watches, type ConflictRule, type RuleKind, type Values } from '../rules/rule.ts'
 
 /** Stands in for a rule in the cases of such entries. */
 export const belowLog: Pick<RuleKind, 'name' | 'says' | 'severity' | 'safe' | 'decides' | 'advice'> = {
@@ -72,6 +72,8 @@ export function metBelowLog(
   rules: readonly ConflictRule[],
   read: (dot: Dot) => Delta | undefined,
 ): UnnamedFinding[] {
+  // Without a change here that the other side lacks, nothing is concurrent. This is the common case of catching up.
+  if (own.isComplete && own.byKey.size === 0) return none
   const sides = cells.map((cell) => sidesOf(cell, key, theirVector, read))
   const logged = own.byKey.get(key) ?? none
   /** The deltas behind the values that a side still has: complete from the log, or else rebuilt from the values. */
@@ -89,7 +91,7 @@ export function metBelowLog(
   const isDoubtful = (put: Put): boolean =>
     put.key === key && doubtful.some(({ cell }) => cell.type === put.type && cell.path === put.path)
   const branches = [...ours, ...theirs].flatMap(({ edits }) => branchOfPuts(edits, edits.puts.filter(isDoubtful)))
-  return branches.length === 0 ? [...found.values()] : [...found.values(), doubtOn(key, branches)]
+  return branches.length === 0 ? [...found.values()] : [...found.values(), doubtOn(key, branches, rules)]
 }
 
 /**
@@ -110,17 +112,22 @@ export function doubtsOver(
   })
   return Array.from(
     Map.groupBy(puts, ({ key }) => key),
-    ([key, some]) => doubtOn(key, branchOfPuts(edits, some)),
+    ([key, some]) => doubtOn(key, branchOfPuts(edits, some), rules),
   )
 }
 
 /** Whether a rule is about deletions of this entry. */
 function isWatched(rules: readonly ConflictRule[], key: string): boolean {
-  return rules.some(({ kind, prefix }) => kind === deletion && key.startsWith(prefix))
+  return deletionRuleFor(rules, key) !== undefined
 }
 
-function doubtOn(key: string, branches: readonly Branch[]): UnnamedFinding {
-  const { name, severity, safe, decides } = belowLog
+function deletionRuleFor(rules: readonly ConflictRule[], key: string): ConflictRule | undefined {
+  return rules.find((rule) => rule.kind === deletion && watches(rule, key))
+}
+
+function doubtOn(key: string, branches: readonly Branch[], rules: readonly ConflictRule[]): UnnamedFinding {
+  const { name, safe, decides } = belowLog
+  const { severity } = deletionRuleFor(rules, key) ?? belowLog
   const about = { subject: [key], target: undefined, after: [] }
   const head: CaseHead = { rule: name, kind: name, severity, safe, decides, ...about }
   return { head, branches: new Map(branches.map((branch) => [dotName(branch), branch])) }

@@ -11,8 +11,9 @@ import type { LiveCell } from '../rules/edits.ts'
 import type { Finding } from '../record/finding.ts'
 import type { ConflictRule } from '../rules/rule.ts'
 import { deletion } from '../rules/deletion.ts'
+import { textOverlap } from '../rules/text.ts'
 
-interface DeletedValue {
+export interface DeletedValue {
   readonly key: string
   readonly sibling: Sibling & { readonly name: string }
 }
@@ -38,16 +39,17 @@ export class ChangeDetails {
   /** Collects no more than these rules need. */
   collectFor(rules: readonly ConflictRule[]): SpaceObserver {
     const hasDeletion = rules.some(({ kind }) => kind === deletion)
-    const isOverwriting = rules.some((rule) => rule.kind.overwrites?.(rule) === true)
+    // A snapshot of a text clears the cells of the edits that it folds.
+    const needsCleared = hasDeletion || rules.some(({ kind }) => kind === textOverlap)
     const wrote = (write: CellWrite, before: Siblings): void => {
       const { key, type, path, supersedes } = write
       if (hasDeletion && before.length === 0 && supersedes.length > 0) this.#details.overNothing.push(write)
-      const siblings = isOverwriting ? before.filter((one) => hasDot(supersedes, one)) : []
+      const siblings = before.length === 0 ? before : before.filter((sibling) => hasDot(supersedes, sibling))
       if (siblings.length > 0) this.#details.replaced.push({ key, type, path, siblings })
     }
     return {
-      ...(hasDeletion && { cleared: (key, sibling) => void this.#details.deleted.push({ key, sibling }) }),
-      ...((hasDeletion || isOverwriting) && { wrote }),
+      ...(needsCleared && { cleared: (key, sibling) => void this.#details.deleted.push({ key, sibling }) }),
+      wrote,
     }
   }
 }

@@ -4,45 +4,51 @@
  */
 import { limits } from '../../base/limits.ts'
 import { none } from '../../base/short-lists.ts'
-import { sameDot, type Sibling } from '../../crdt/merge-cell.ts'
+import type { Bases } from '../../crdt/basis.ts'
+import { sameDot } from '../../crdt/merge-cell.ts'
 import type { Delta } from '../../crdt/delta.ts'
-import { covers, type Dot, type OriginId, type ReadonlyVector } from '../../crdt/dot.ts'
+import { covers, type Dot, type ReadonlyVector } from '../../crdt/dot.ts'
 import type { CaseHead } from '../record/case.ts'
-import { isDecision } from '../record/case-type.ts'
+import { isDecision } from '../record/case-cells.ts'
 import { DeltaTouches, candidateOf, touchesOf, type Candidate } from './delta-touches.ts'
-import { dotName } from '../dots.ts'
 import { Edits, deltasBehind, type LiveCell } from '../rules/edits.ts'
 import type { Finding } from '../record/finding.ts'
 import { FindingBuilder, type RecordedCases } from './finding-builder.ts'
 import { rivalValuesOf } from '../rules/rival-values.ts'
-import type { ConflictRule, Touch } from '../rules/rule.ts'
+import type { ConflictRule, RuleKind, Touch } from '../rules/rule.ts'
 import { hadSeen, type SpaceView, type Unseen } from '../rules/space-view.ts'
+import { deletion } from '../rules/deletion.ts'
+import type { ContentionLevel } from './contention.ts'
+import { Removals } from './removals.ts'
+import { liveWritesSince, unseenChanges } from './unseen-changes.ts'
 import { Window } from './window.ts'
 
 /** Cells of an entry that are searched for values whose deltas have left the log. A guess: most records have fewer. */
 const liveCells = 1024
-/** For this many entries, the last removal is remembered. A guess: as many as are removed while an agent thinks. */
-const removalsKept = 4096
+/** Hot keys whose full cases are remembered. Untuned. */
+const fullCasesKept = 4096
 
 export class Finder {
   readonly #space: SpaceView
   readonly #rules: readonly ConflictRule[]
   readonly #recorded: RecordedCases
   readonly #window: Window
-  /** Rules that compare a write with what it superseded. */
-  readonly #overwriting: readonly ConflictRule[]
   /** Rules that compare a write with what its writer had read. */
   readonly #reading: readonly ConflictRule[]
-  /** The last delta that removed something from each entry, which the entry itself does not show. */
-  readonly #removals = new Map<string, Dot>()
+  /** Every rule compares only changes of one entry. */
+  readonly #isPerEntry: boolean
+  /** The ids of cases that were found to be full, by key and rule. */
+  readonly #fullCases = new Map<string, Map<ConflictRule, string>>()
+  readonly removals: Removals
 
   constructor(space: SpaceView, rules: readonly ConflictRule[], recorded: RecordedCases) {
     this.#space = space
     this.#rules = rules
     this.#recorded = recorded
-    this.#overwriting = rules.filter((rule) => rule.kind.overwrites?.(rule) === true)
     this.#reading = rules.filter(({ kind }) => kind.readings !== undefined)
+    this.#isPerEntry = rules.every(({ kind }) => kind.isPerEntry === true)
     this.#window = new Window(space, rules)
+    this.removals = new Removals(space)
   }
 
   /** The number of comparisons that were impossible, because one side had left the log. */
@@ -55,33 +61,53 @@ export class Finder {
     this.#window.clear()
   }
 
-  /** Finds the conflicts of a delta from another node. `overwritten` are the values that it replaced, if a rule needs them. */
-  applied(delta: Delta, overwritten: readonly LiveCell[]): readonly Finding[] {
-    this.#noteRemovals(delta)
+  /** Finds the conflicts of a delta from another node. */
+  applied(delta: Delta, contention: ContentionLevel): readonly Finding[] {
+    if (this.#isPerEntry && (contention === 'none' || (contention === 'puts' && this.#isSaturated(delta)))) {
+      this.#window.idle()
+      return none
+    }
     const unseen = this.#space.unseen(delta.origin)
-    if (unseen.length === 0) this.#window.idle()
-    if (unseen.length === 0 && this.#overwriting.length === 0) return none
+    if (unseen.length === 0) {
+      this.#window.idle()
+      return none
+    }
     const edits = new Edits(delta)
-    // The writer's log may no longer have what it replaced, so every node checks this.
-    const found = this.#compareWithKnown(edits, overwritten, false)
-    if (unseen.length === 0) return found
     const touches = this.#window.touches(edits)
     const concurrent = touches.some(({ length }) => length > 0) ? this.#compare(edits, touches, unseen) : none
     if (this.#window.isNext(delta)) this.#window.follow(edits, touches)
-    return found.length === 0 ? concurrent : [...found, ...concurrent]
+    return concurrent
   }
 
   /**
    * Finds the conflicts of a delta that was written here. The node had seen everything, but the agent may have acted on what it read
    * earlier.
    */
-  wrote(delta: Delta, overwritten: readonly LiveCell[]): readonly Finding[] {
-    this.#noteRemovals(delta)
+  wrote(delta: Delta): readonly Finding[] {
     const isNext = this.#window.isNext(delta)
-    if (this.#overwriting.length + this.#reading.length === 0 && !isNext) return none
+    if (this.#reading.length === 0 && !isNext) return none
     const edits = new Edits(delta)
     if (isNext) this.#window.follow(edits, this.#window.touches(edits))
-    return this.#compareWithKnown(edits, overwritten, true)
+    return this.#compareWithKnown(edits)
+  }
+
+  /** Whether no rule can add anything about this delta, which is concurrent with no removal. That is the state of a hot key. */
+  #isSaturated(delta: Delta): boolean {
+    if (this.#fullCases.size === 0) return false
+    const edits = new Edits(delta)
+    return this.#rules.every(
+      (rule) => rule.kind === deletion || touchesOf(edits, rule)?.every(({ key }) => this.#hasFullCase(rule, key)),
+    )
+  }
+
+  #hasFullCase(rule: ConflictRule, key: string): boolean {
+    const id = this.#fullCases.get(key)?.get(rule)
+    return id !== undefined && this.#recorded.isFull(id)
+  }
+
+  #noteFullCase(rule: ConflictRule, key: string, id: string): void {
+    if (this.#fullCases.size >= fullCasesKept) this.#fullCases.clear()
+    this.#fullCases.set(key, (this.#fullCases.get(key) ?? new Map<ConflictRule, string>()).set(rule, id))
   }
 
   #compare(edits: Edits, touches: readonly (readonly Touch[])[], unseen: readonly Unseen[]): readonly Finding[] {
@@ -94,6 +120,7 @@ export class Finder {
     let left: number = limits.deltaPairs
     for (const [at, rule] of this.#rules.entries()) {
       for (const touch of touches[at] as readonly Touch[]) {
+        if (this.#hasFullCase(rule, touch.key)) continue
         const logged = this.#window.unseen(at, touch, seen)
         const all = live === undefined ? logged : [...logged, ...this.#liveCandidates(live, rule, touch, seen)]
         if (all.length === 0) continue
@@ -101,6 +128,8 @@ export class Finder {
         const others = all.length > left ? all.slice(0, left) : all
         left -= others.length
         const isFound = this.#judge(builder, rule, others, candidateOf(touch, builder.own))
+        const fullId = rule.kind.isPerEntry === true ? builder.takeFull() : undefined
+        if (fullId !== undefined) this.#noteFullCase(rule, touch.key, fullId)
         // A conflict may be among the candidates that were left out. Once one was found, more would say nothing new.
         if (others.length < all.length || (!isFound && all.length >= limits.casePairs)) this.#window.missed++
       }
@@ -166,30 +195,15 @@ export class Finder {
     return deltasBehind(cells)
   }
 
-  #noteRemovals({ origin, seq, writes, clears }: Delta): void {
-    if (this.#reading.length === 0) return
-    for (const { key } of [...clears, ...writes.filter(({ value }) => value === undefined)]) {
-      // Delete the key first, so that the latest removals come last.
-      this.#removals.delete(key)
-      this.#removals.set(key, { origin, seq })
-    }
-    for (const oldest of this.#removals.keys()) {
-      if (this.#removals.size <= removalsKept) return
-      this.#removals.delete(oldest)
-    }
-  }
-
   /**
    * Compares a delta with writes that its node had seen, but its writer perhaps had not. Only the node where it wrote checks the versions
    * that the writer had read.
    */
-  #compareWithKnown(edits: Edits, overwritten: readonly LiveCell[], isOwn: boolean): readonly Finding[] {
+  #compareWithKnown(edits: Edits): readonly Finding[] {
     const { delta } = edits
-    const rules = isOwn ? this.#rules : this.#overwriting
     // The author of a decision has seen the case, and repeats values of others.
-    if (this.#overwriting.length + (isOwn ? this.#reading.length : 0) === 0 || isDecision(delta)) return none
+    if (this.#reading.length === 0 || isDecision(delta)) return none
     const builder = new FindingBuilder(this.#space, this.#recorded, edits)
-    builder.provide(deltasBehind(overwritten))
     let left: number = limits.deltaPairs
     const compare = (rule: ConflictRule, touch: Touch, dots: readonly Dot[]): void => {
       const own = candidateOf(touch, builder.own)
@@ -202,13 +216,10 @@ export class Finder {
         left = Math.max(0, left - all.length)
       }
     }
-    for (const rule of rules) {
-      for (const { touch, key, saw } of (isOwn && rule.kind.readings?.(edits, rule)) || none) {
+    for (const rule of this.#reading) {
+      for (const { touch, key, saw } of rule.kind.readings?.(edits, rule) ?? none) {
         compare(rule, touch, this.#changesSince(key, saw, builder))
       }
-      if (!this.#overwriting.includes(rule)) continue
-      const isOfAnother = (dot: Dot): boolean => builder.deltaAt(dot)?.edits.delta.agent !== delta.agent
-      for (const touch of touchesOf(edits, rule) ?? none) compare(rule, touch, touch.over.filter(isOfAnother))
     }
     return builder.findings()
   }
@@ -227,34 +238,65 @@ export class Finder {
    * removed the value.
    */
   #changesSince(key: string, saw: ReadonlyVector, builder: FindingBuilder): readonly Dot[] {
-    const entry = this.#space.entry(key)
-    const changes = new Map<string, Sibling>()
-    /** The last write of each origin that was read and is still there. */
-    const remaining = new Map<OriginId, number>()
-    const remains = ({ origin, seq }: Dot): void => {
-      remaining.set(origin, Math.max(seq, remaining.get(origin) ?? 0))
-    }
-    for (const type of entry.types()) {
-      const cells = entry.cells(type)
-      const heads = Array.from(cells.latest?.()?.heads ?? none, ([origin, seq]): Dot => ({ origin, seq }))
-      if (heads.length > 0 && heads.every((dot) => covers(saw, dot))) {
-        heads.forEach(remains)
-        continue
-      }
-      for (const sibling of Array.from(cells.all()).flatMap(([, siblings]) => siblings)) {
-        if (covers(saw, sibling)) remains(sibling)
-        else changes.set(dotName(sibling), sibling)
-      }
-    }
-    if (changes.size === 0) {
-      const removal = this.#removals.get(key)
+    const { later, remaining } = liveWritesSince(this.#space.entry(key), saw)
+    if (later.length === 0) {
+      const removal = this.removals.of(key).at(-1)
       const isLess = [...saw].some(([origin, seq]) => (remaining.get(origin) ?? 0) < seq)
       return isLess && removal !== undefined && !covers(saw, removal) ? [removal] : none
     }
-    const newest = [...changes.values()].sort((a, b) => b.time - a.time).slice(0, limits.caseBranches)
-    if (newest.some((dot) => this.#space.body(dot) === undefined)) {
+    return this.#provided(key, saw, later.slice(0, limits.caseBranches), builder)
+  }
+
+  /** Returns the changes, after rebuilding those that have left the log from their live values. */
+  #provided(key: string, saw: ReadonlyVector, changes: readonly Dot[], builder: FindingBuilder): readonly Dot[] {
+    if (changes.some((dot) => this.#space.body(dot) === undefined)) {
       builder.provide(this.#liveDeltas(key, (dot) => covers(saw, dot)))
     }
-    return newest
+    return changes
   }
+
+  /**
+   * Finds the conflicts of an own delta with the changes that came after the reads on which it is based. Its context
+   * covers these changes, so no other node compares them.
+   */
+  basedOn(delta: Delta, bases: Bases): readonly Finding[] {
+    const builder = new FindingBuilder(this.#space, this.#recorded, new Edits(delta))
+    const budget = { pairs: limits.deltaPairs }
+    for (const basis of bases.used) {
+      const { key, heads } = basis
+      const changes = unseenChanges(this.#space.entry(key), basis, this.removals)
+      if (changes.length > limits.casePairs) this.#window.missed++
+      for (const dot of this.#provided(key, heads, changes.slice(0, limits.casePairs), builder)) {
+        const other = builder.deltaAt(dot)
+        if (other === undefined || budget.pairs <= 0) this.#window.missed++
+        else if (!basis.knows(other.edits.delta)) this.#compareUnseen(builder, other, key, budget)
+      }
+    }
+    return builder.findings()
+  }
+
+  /** Compares the own delta with what an unseen one did to an entry. */
+  #compareUnseen(builder: FindingBuilder, other: DeltaTouches, key: string, budget: { pairs: number }): void {
+    const { own } = builder
+    for (const rule of this.#rules) {
+      const { judgeSuccessive } = rule.kind
+      const touches = other.on(rule, key)
+      for (const touch of touches) {
+        for (const mine of own.in(rule, touch.bucket)) {
+          if (!areCompared(rule.kind, touch, mine) || budget.pairs-- <= 0) continue
+          this.#judge(builder, rule, [candidateOf(touch, other)], candidateOf(mine, own))
+        }
+      }
+      const [earlier, later] = [touches[0], judgeSuccessive && own.on(rule, key)[0]]
+      const verdict = earlier && later && judgeSuccessive?.(other.edits, own.edits, key)
+      if (verdict) builder.add(rule, verdict, candidateOf(earlier, other), candidateOf(later, own))
+    }
+  }
+}
+
+/** See `Sort`. */
+function areCompared(kind: RuleKind, a: Touch, b: Touch): boolean {
+  if (kind.sort === undefined) return true
+  const [first, second] = [kind.sort(a), kind.sort(b)]
+  return first !== undefined && second !== undefined && (first === 0 || first !== second)
 }

@@ -41,6 +41,7 @@ export class FindingBuilder {
   readonly #threads = new Map<string, readonly ThreadDecision[]>()
   /** The last subject without a decision. Hundreds of writes may conflict over the same one. */
   #last: { readonly rule: ConflictRule; readonly subject: readonly Value[]; readonly draft: Draft } | undefined
+  #fullId: string | undefined
   /** Deltas that were needed, by their names. Undefined for one that has left the log. */
   readonly #deltas = new Map<string, DeltaTouches | undefined>()
 
@@ -70,12 +71,22 @@ export class FindingBuilder {
   add(rule: ConflictRule, verdict: RuleVerdict, other: Candidate, own: Candidate): void {
     const isLast = this.#last?.rule === rule && isSame(this.#last.subject, verdict.subject)
     const draft = isLast && this.#last ? this.#last.draft : this.#draftOf(rule, verdict, other, own)
-    if (draft.isFull) return
+    if (draft.isFull) {
+      this.#fullId = draft.id
+      return
+    }
     this.#addBranch(draft, rule, own)
     const name = dotName(other)
     if (draft.branches.size > limits.caseBranches || draft.others.has(name)) return
     if (this.#recorded.has(draft.id, other)) draft.others.set(name, plainDot(other))
     else this.#addBranch(draft, rule, other)
+  }
+
+  /** The id of a full case that a verdict since the last call belonged to. */
+  takeFull(): string | undefined {
+    const id = this.#fullId
+    this.#fullId = undefined
+    return id
   }
 
   #draftOf(rule: ConflictRule, verdict: RuleVerdict, other: Candidate, own: Candidate): Draft {
@@ -111,14 +122,11 @@ export class FindingBuilder {
     for (const part of branch.parts) for (const dot of part.over) this.#addAncestor(ancestors, part, dot)
   }
 
-  #addAncestor(ancestors: Map<string, Ancestor>, { key, type, path }: BranchPart, dot: Dot): void {
+  #addAncestor(ancestors: Map<string, Ancestor>, part: BranchPart, dot: Dot): void {
     const name = dotName(dot)
     if (ancestors.has(name) || ancestors.size >= limits.caseBranches) return
-    const delta = this.deltaAt(dot)?.edits.delta
-    const write = delta?.writes.find((each) => each.key === key && each.type === type && each.path === path)
-    if (delta === undefined || write === undefined) return
-    const parts = [partOf({ ...write, act: 'put', over: none })]
-    ancestors.set(name, { ...plainDot(dot), agent: delta.agent, time: delta.time, parts })
+    const ancestor = ancestorOf(this.deltaAt(dot)?.edits.delta, part)
+    if (ancestor !== undefined) ancestors.set(name, ancestor)
   }
 
   findings(): readonly Finding[] {
@@ -131,36 +139,47 @@ function isSame(one: readonly Value[], other: readonly Value[]): boolean {
   return one.length === other.length && one.every((part, at) => part === other[at])
 }
 
+/** What an earlier delta had written to the cell of a part. */
+export function ancestorOf(delta: Delta | undefined, { key, type, path }: BranchPart): Ancestor | undefined {
+  const write = delta?.writes.find((each) => each.key === key && each.type === type && each.path === path)
+  if (delta === undefined || write === undefined) return undefined
+  const parts = [partOf({ ...write, act: 'put', over: none })]
+  return { ...plainDot(delta), agent: delta.agent, time: delta.time, parts }
+}
+
 /** What a delta did to the subject of a case, as the case keeps it. */
 export function branchOf(edits: Edits, touches: readonly Touch[]): Branch {
   const { origin, seq, time, agent, reason, context } = edits.delta
-  const parts = touches.slice(0, limits.caseParts).map(partOf)
+  const parts = touches.slice(0, limits.caseParts).map((touch) => partOf(touch))
   const news = context.slice(0, limits.caseBranches)
-  return { origin, seq, time, agent, reason, parts, beside: besideOf(edits, touches, parts), news }
+  return { origin, seq, time, agent, reason, parts, beside: besideOf(edits, parts), news }
 }
 
 /**
- * The other fields of the records that a rule compared as a whole. Such a rule touches one field of each, and the others are evidence too.
- * Together they may take as many bytes as one value.
+ * The other changes that a delta made to the records of a case. They are decided together with the compared ones. Their
+ * values share the size limit of one value.
  */
-function besideOf({ puts }: Edits, touches: readonly Touch[], parts: readonly BranchPart[]): BranchPart[] {
-  const records = touches.filter(({ type, note }) => type === record.id && note !== undefined)
+function besideOf({ puts, drops }: Edits, parts: readonly BranchPart[]): BranchPart[] {
   const beside: BranchPart[] = []
   let leftBytes = limits.caseValueBytes
-  for (const put of records.length === 0 ? none : puts) {
-    const { key, type, path, value } = put
-    if (type !== record.id || !records.some((touch) => touch.key === key)) continue
-    if (parts.some((part) => part.key === key && part.type === type && part.path === path)) continue
-    const sizeBytes = path.length + value.length
-    if (sizeBytes > leftBytes || beside.length >= limits.caseParts) continue
-    leftBytes -= sizeBytes
-    beside.push(partOf({ ...put, act: 'put', over: none }))
+  for (const write of [...puts, ...drops]) {
+    const { key, type, path, value } = write
+    const ofRecord = type === record.id ? parts.filter((part) => part.key === key && part.type === type) : none
+    if (ofRecord.length === 0 || ofRecord.some((part) => part.path === path)) continue
+    if (beside.length >= limits.caseParts || path.length > leftBytes) break
+    leftBytes -= path.length
+    const part = partOf({ ...write, act: value === undefined ? 'drop' : 'put', over: none }, leftBytes)
+    leftBytes -= part.value?.length ?? 0
+    beside.push(part)
   }
   return beside
 }
 
-function partOf({ key, type, path, act, value, over }: Omit<Touch, 'bucket'>): BranchPart {
-  const isCut = value !== undefined && value.length > limits.caseValueBytes
+function partOf(
+  { key, type, path, act, value, over }: Omit<Touch, 'bucket'>,
+  maxBytes: number = limits.caseValueBytes,
+): BranchPart {
+  const isCut = value !== undefined && value.length > maxBytes
   return {
     key,
     type,

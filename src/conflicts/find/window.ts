@@ -80,7 +80,9 @@ export class Window {
 
   #read([origin, from]: Unseen, roomBytes: number): void {
     const head = this.#space.head(origin)
-    const known = this.#ranges.get(origin) ?? { from: head + 1, to: head }
+    const range = this.#ranges.get(origin)
+    // Deltas between an earlier range and this one were uncontended, and are not read.
+    const known = range !== undefined && range.to >= from - 1 ? range : { from: head + 1, to: head }
     const first = Math.min(known.from, Math.max(from, this.#space.floor(origin)))
     this.missed += Math.max(0, first - from)
     this.#load(origin, first, known.from - 1, roomBytes)

@@ -5,6 +5,7 @@
  *   ['b', origin, seq]  a branch: what the delta with that dot did to the subject
  *   ['a', origin, seq]  an ancestor: an earlier value, from the log or from the deletion that removed it
  *   ['d', origin, seq]  a decision, at the dot of its delta: the branches that it settles, the choice, and what its writer knew
+ *   ['v', agent]        why an agent or a detector raised the case; see `verdicts.ts`
  *   ['more']            there are more branches than are kept; the next decision removes it
  *
  * Each cell follows from the dot in its path, so two nodes that find the same conflict write the same cells. A cell may hold anything that
@@ -14,11 +15,13 @@ import { binaryString, compareBytes, fromBinaryString, toHex } from '../../base/
 import { encodeValue, valueIn } from '../../base/msgpack.ts'
 import { isObject, listIn, textIn, type Value } from '../../base/value.ts'
 import { pathOf, type Path, type Siblings } from '../../crdt/merge-cell.ts'
+import type { Delta } from '../../crdt/delta.ts'
 import { bytesOf, type Dot, type OriginId, type ReadonlyVector } from '../../crdt/dot.ts'
 import { valueOfPath } from '../../crdt/types/reading.ts'
 import type { Ancestor, Branch, BranchPart, CaseDecision, CaseHead } from './case.ts'
 import { choiceIn, choiceValue } from './choice.ts'
 import { dotIn, dotOf, dotValue, dotsIn } from '../dots.ts'
+import { caseIdOf } from '../keys.ts'
 import { deciders, safeOutcomes, severities } from '../rules/rule.ts'
 
 export const headPath: Path = pathOf(['head'])
@@ -43,6 +46,10 @@ const seqAt = originAt + 32
 export function dotPath(kind: CellKind, { origin, seq }: Dot): Path {
   const isShort = seq >= 0x100 && seq < 0x1_0000
   return listOfThree + letters[kind] + originHeader + origin + (isShort ? shortSeq(seq) : pathOf(seq))
+}
+
+export function isDecision(delta: Delta): boolean {
+  return delta.writes.some(({ key, path }) => caseIdOf(key) !== undefined && path === dotPath('decision', delta))
 }
 
 function shortSeq(seq: number): string {

@@ -18,7 +18,7 @@ import { timeToMs } from '../../crdt/clock.ts'
 import type { Cells, CrdtType } from '../../crdt/type.ts'
 import { markIn, jobOfMark, markOperation, marksIn, statementIn } from './marks.ts'
 import type { JobMark, Said, Statement } from './marks.ts'
-import type { Case } from './case.ts'
+import { standingDecisions, type Case } from './case.ts'
 import { dotCellAt, dotPath, headPath } from './case-cells.ts'
 import { choiceDigest, choiceIn, choiceValue, conflictChoice, dot } from './choice.ts'
 import { dotName } from '../dots.ts'
@@ -26,7 +26,6 @@ import { jsonValue, listOf, number, object, oneOf, text, truth, whole } from '..
 import type { Schema, Sent, ValueOf } from '../../base/schema.ts'
 import { systemTypes } from '../keys.ts'
 import type { Severity } from '../rules/rule.ts'
-import { lastOf } from './thread.ts'
 
 /** `resolved` and `dismissed` are settled. Of the others, which are all open, the last one in this list that applies counts. */
 export type Stage = (typeof stages)[number]
@@ -121,7 +120,7 @@ export function queueCell(path: Path, siblings: Siblings): QueueCell | undefined
  * stays the same when more branches are recorded later.
  */
 export function compensationKey({ id, decisions }: Case, action: string): string {
-  const [first] = lastOf(decisions)
+  const [first] = standingDecisions(decisions)
   return digestOf([id, action, (first?.settles ?? []).map(dotName).sort()])
 }
 

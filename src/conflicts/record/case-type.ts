@@ -1,14 +1,13 @@
 /** The type of the system entries that hold cases and threads, and the operations that write them. */
 import { compareBytes } from '../../base/bytes.ts'
 import { limits } from '../../base/limits.ts'
-import type { Delta } from '../../crdt/delta.ts'
 import type { Dot } from '../../crdt/dot.ts'
 import type { Cells, Change, CrdtType } from '../../crdt/type.ts'
 import { isFull, readCase, type Ancestor, type CaseDecision } from './case.ts'
 import { decisionValue, dotPath, encodeBranch, encodeHead, headPath, morePath } from './case-cells.ts'
 import { dotValue } from '../dots.ts'
 import type { Finding } from './finding.ts'
-import { caseIdOf, systemTypes } from '../keys.ts'
+import { systemTypes } from '../keys.ts'
 import { lastOf, threadIn } from './thread.ts'
 
 export type DecisionInput = Omit<CaseDecision, 'origin' | 'seq' | 'time' | 'agent'>
@@ -30,6 +29,13 @@ export const caseType: CrdtType<null> = {
         const { agent, time } = change
         if (cells.get(morePath).length > 0) change.remove(morePath)
         change.put(dotPath('decision', change), decisionValue({ ...(args['decision'] as DecisionInput), agent, time }))
+      },
+    },
+    /** Records that this delta, a decision of the case `id`, changed an entry. */
+    wrote: {
+      parameters: ['id'],
+      run(_, change, args) {
+        change.put(dotPath('decision', change), String(args['id']))
       },
     },
     /** Adds a decision to the thread of its subject. */
@@ -84,8 +90,4 @@ export function hasAncestors(cells: Cells, { ancestors }: Finding): boolean {
 export function hasBranches(cells: Cells, branches: readonly Dot[]): boolean {
   if (cells.get(headPath).length === 0) return false
   return branches.every((branch) => cells.get(dotPath('branch', branch)).length > 0) || isFull(cells)
-}
-
-export function isDecision(delta: Delta): boolean {
-  return delta.writes.some(({ key, path }) => caseIdOf(key) !== undefined && path === dotPath('decision', delta))
 }

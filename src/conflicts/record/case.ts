@@ -13,6 +13,7 @@ import { typeNamed } from '../../crdt/types/all-types.ts'
 import { branchIn, decisionIn, dotCellAt, headIn, headPath, morePath, valueOfCell } from './case-cells.ts'
 import { choiceDigest, type Choice } from './choice.ts'
 import { dotName, dotValue } from '../dots.ts'
+import { evidenceAgent } from '../keys.ts'
 import type { Finding } from './finding.ts'
 import { byTime, type ConflictRule, type Disputed, type RuleVerdict, type Timed } from '../rules/rule.ts'
 import { lastOf } from './thread.ts'
@@ -81,7 +82,7 @@ interface State<Of extends Dot> {
 
 export interface Case extends CaseHead, State<Branch> {
   readonly id: string
-  /** Identifies the present state of the case: it changes with each branch and each decision. */
+  /** Identifies the present state of the case: it changes with each branch and each decision, and see `revisionWithEntries`. */
   readonly revision: string
   /** The oldest first, like the ancestors and the decisions. */
   readonly branches: readonly Branch[]
@@ -140,9 +141,23 @@ export function readCase(id: string, cells: Cells, found?: Finding): Case | unde
     revision: revisionOf(all, decisions),
     branches: all,
     ancestors: [...ancestors.values()].sort(byTime),
-    decisions: decisions.sort(byTime),
+    decisions: inEffectOrder(decisions),
     more: cells.get(morePath).length > 0,
   }
+}
+
+/** The decisions that no other one follows. An automatic closing gives way to any decision that is concurrent with it. */
+export function standingDecisions(decisions: readonly CaseDecision[]): readonly CaseDecision[] {
+  const last = lastOf(decisions)
+  const deliberate = last.filter(({ agent }) => agent !== evidenceAgent)
+  return deliberate.length > 0 ? deliberate : last
+}
+
+/** Orders decisions by time, except that the standing ones come last. */
+function inEffectOrder(decisions: readonly CaseDecision[]): readonly CaseDecision[] {
+  if (decisions.length < 2) return decisions
+  const standing = standingDecisions(decisions)
+  return decisions.toSorted((a, b) => Number(standing.includes(a)) - Number(standing.includes(b)) || byTime(a, b))
 }
 
 /** Whether carrying out this decision twice changes more than doing it once. */
@@ -153,8 +168,9 @@ function addsUp({ choice: { operations = none } }: CaseDecision): boolean {
 function stateOf<Of extends Dot>(branches: readonly Of[], decisions: readonly CaseDecision[]): State<Of> {
   if (decisions.length === 0) return { state: 'open', unsettled: branches, contradictory: false }
   const last = lastOf(decisions)
-  const differ = new Set(last.map(({ choice }) => choiceDigest(choice))).size > 1
-  const contradictory = last.length > 1 && (differ || last.some(addsUp))
+  const standing = standingDecisions(decisions)
+  const differ = new Set(standing.map(({ choice }) => choiceDigest(choice))).size > 1
+  const contradictory = standing.length > 1 && (differ || standing.some(addsUp))
   const unsettled = unsettledBy(last, branches)
   const isOpen = last.length === 0 || unsettled.length > 0 || contradictory
   return { state: isOpen ? 'open' : 'settled', unsettled, contradictory }
@@ -182,7 +198,7 @@ export function isOver(cells: Cells): boolean {
 /** The decision that settled a case. Undefined while it is open. */
 export function settledBy(cells: Cells): CaseDecision | undefined {
   const { state, decisions } = stateIn(cells)
-  return state === 'settled' ? decisions.toSorted(byTime).at(-1) : undefined
+  return state === 'settled' ? inEffectOrder(decisions).at(-1) : undefined
 }
 
 /** Whether there are more branches than are kept. A decision makes room, even if it was made without knowing of this. */
@@ -195,7 +211,7 @@ export function isFull(cells: Cells): boolean {
  * delta that had left the author's log before it was compared. A node that has not received the decision may still add that delta to the
  * case.
  */
-function knew({ origin, seq, settles, seen }: CaseDecision, dot: Dot): boolean {
+export function knew({ origin, seq, settles, seen }: CaseDecision, dot: Dot): boolean {
   return (dot.origin === origin ? dot.seq < seq : covers(seen, dot)) || hasDot(settles, dot)
 }
 

@@ -28,9 +28,12 @@ export class HeldEntries extends ConflictsByKey {
     this.#read = read
   }
 
-  /** The open case that holds an entry. */
-  holderOf(key: string): string | undefined {
-    return this.idsOn(key).find((id) => this.update(id).includes(key))
+  /** The open case that holds an entry, other than those that are exempt. */
+  holderOf(key: string, isExempt: (known: Case) => boolean = () => false): string | undefined {
+    return this.idsOn(key).find((id) => {
+      const known = this.#read(id)
+      return this.update(id, known).includes(key) && !isExempt(known as Case)
+    })
   }
 
   /** Derives from a case which entries it holds, and returns them. */

@@ -12,6 +12,8 @@ import { dotName, dotsIn } from '../dots.ts'
 export interface ThreadDecision extends Dot {
   /** The earlier decisions that the author of this one had seen. */
   readonly over: readonly Dot[]
+  /** The case that was decided. */
+  readonly caseId?: string
 }
 
 export function threadId(rule: string, subject: readonly Value[]): string {
@@ -22,7 +24,9 @@ export function threadIn(cells: Cells): ThreadDecision[] {
   return Array.from(cells.all()).flatMap(([path, siblings]) => {
     const cell = dotCellAt(path)
     const value = valueOfCell(siblings)
-    return cell?.kind === 'decision' && isObject(value) ? [{ ...cell.dot, over: dotsIn(value['over']) }] : []
+    if (cell?.kind !== 'decision' || !isObject(value)) return []
+    const caseId = value['case']
+    return [{ ...cell.dot, over: dotsIn(value['over']), ...(typeof caseId === 'string' && { caseId }) }]
   })
 }
 

@@ -9,6 +9,7 @@ import { doubleEffect } from './effect.ts'
 import { exclusive } from './exclusive.ts'
 import { fence } from './fence.ts'
 import { field } from './field.ts'
+import { meaning } from './meaning.ts'
 import { question } from './question.ts'
 import { reference } from './reference.ts'
 import { schema } from './schema.ts'
@@ -35,6 +36,7 @@ export const ruleKinds: readonly RuleKind[] = [
   custom,
   textOverlap,
   documentOverlap,
+  meaning,
   question,
 ]
 

@@ -1,25 +1,38 @@
 /**
- * A sum is out of its bounds because of concurrent changes: each writer saw it within them. The rule reads current values, so it finds
- * what a replica has really shown. A writer that exceeds the bound knowingly causes no conflict.
+ * A sum is out of its bounds: that of each entry, of the entries in `keys`, or of all entries under the prefix. The index
+ * keeps the sum over several entries. For single entries it lists only those that are out of bounds.
  */
+import { limits } from '../../base/limits.ts'
+import { number, truth } from '../../base/schema.ts'
+import { none } from '../../base/short-lists.ts'
 import { isObject, type Value } from '../../base/value.ts'
-import { rootPath } from '../../crdt/merge-cell.ts'
+import { CellMap } from '../../crdt/cell-map.ts'
 import type { Entry } from '../../crdt/change.ts'
+import type { Path, Sibling, Siblings } from '../../crdt/merge-cell.ts'
 import { counter } from '../../crdt/types/counter.ts'
 import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
-import { isField, touchesOfEntries } from './edits.ts'
-import { kindOfRule, type ConflictRule, type RuleKind, type Touch } from './rule.ts'
-import { number, truth } from '../../base/schema.ts'
+import { fixedPoint, fromFixedPoint, sumOfTerms } from '../../replica/secondary-index.ts'
+import type { Branch } from '../record/case.ts'
+import { isField, type LiveCell } from './edits.ts'
+import { isUserKey, type IndexedState, type Invariant, type Subject } from './invariant.ts'
+import { kindOfInvariant, type ConflictRule, type RuleKind } from './rule.ts'
 import { invalidSetting, someText, someTexts } from './settings.ts'
 
-export const bound: RuleKind = kindOfRule({
+interface Settings {
+  readonly keys?: readonly string[]
+  readonly together?: boolean
+  readonly field?: string
+  readonly min?: number
+  readonly max?: number
+}
+
+export const bound: RuleKind = kindOfInvariant({
   name: 'bound',
-  says: 'concurrent changes together brought a sum out of its bounds',
+  says: 'a sum is out of its bounds',
   severity: 'high',
   safe: 'hold',
   advice: 'Take one of the changes back, or raise the bound; each was within it alone.',
-  looksAtValues: true,
   settings: {
     'keys?': someTexts,
     'together?': truth,
@@ -32,40 +45,113 @@ export const bound: RuleKind = kindOfRule({
       throw invalidSetting('together', 'true, without keys')
     if (min === undefined && max === undefined) throw invalidSetting('min or max', 'given')
   },
-  touches: (edits, rule) => {
-    const { keys, field } = rule.settings
-    const isOneSum = keys !== undefined || isTogether(rule)
-    const touches = touchesOfEntries(edits, rule, (key) => (isOneSum ? '' : key))
-    return touches.filter((touch) => touch.act === 'delete' || isCounted(touch, field as string | undefined))
-  },
-  judge: ({ touch: { key } }, _, rule, values) => {
-    const keys = (rule.settings['keys'] as readonly string[] | undefined) ?? [key]
-    const sum = isTogether(rule)
-      ? values.total?.(rule)
-      : keys.reduce((all, each) => all + amountIn(values.entry(each), rule), 0)
-    const { min = -Infinity, max = Infinity } = rule.settings as { readonly min?: number; readonly max?: number }
-    if (sum === undefined || (sum >= min && sum <= max)) return undefined
-    return { subject: isTogether(rule) ? [rule.prefix] : keys }
-  },
+  invariant: boundInvariant,
 })
 
-/** Whether the rule limits the sum over all entries under its prefix, and not each entry. */
-export function isTogether({ kind, settings }: ConflictRule): boolean {
-  return kind === bound && settings['together'] === true
+function boundInvariant({ prefix, settings }: ConflictRule): Invariant {
+  const { keys, together = false, field, min, max } = settings as Settings
+  const isShared = together || keys !== undefined
+  const isWatched = (key: string): boolean => keys?.includes(key) ?? key.startsWith(prefix)
+  const isCounted = (type: number, path: Path): boolean =>
+    type === register.id || (field === undefined ? type === counter.id : type === record.id && isField(path, field))
+  const excessOf = (sum: bigint): bigint => {
+    if (min !== undefined && sum < fixedPoint(min)) return fixedPoint(min) - sum
+    return max !== undefined && sum > fixedPoint(max) ? sum - fixedPoint(max) : 0n
+  }
+  const keysOf = ([key]: Subject, state: IndexedState): readonly string[] => {
+    if (!together) return (keys ?? [key]).filter(isUserKey)
+    return state
+      .members(null)
+      .slice(0, limits.boundWitnesses)
+      .map((member) => member.key)
+  }
+  const sumOf = (subject: Subject, state: IndexedState): bigint | undefined => {
+    if (together) return state.sum(null)
+    const amounts = keysOf(subject, state).flatMap((key) => amountIn(state.entry(key), field) ?? none)
+    return amounts.length === 0 && !isShared ? undefined : amounts.reduce((sum, next) => sum + fixedPoint(next), 0n)
+  }
+  const cellsOf = (entry: Entry): readonly LiveCell[] =>
+    [counter.id, register.id, record.id].flatMap((type) =>
+      Array.from(entry.cells(type).all(), ([path, siblings]) => ({ key: entry.key, type, path, siblings })).filter(
+        ({ path }) => isCounted(type, path),
+      ),
+    )
+  return {
+    prefix: keys === undefined ? prefix : '',
+    ...(together && { sumSubject: [prefix] }),
+    partOf: (cell) => (isCounted(cell.charCodeAt(0), cell.slice(1)) ? '' : undefined),
+    terms: (entry) => {
+      const amount = isWatched(entry.key) ? amountIn(entry, field) : undefined
+      if (amount === undefined) return none
+      if (isShared) return [{ value: null, amount }]
+      return excessOf(fixedPoint(amount)) > 0n ? [{ value: entry.key }] : none
+    },
+    subjects: (key, { before, after }, index) => {
+      if (!isShared) return [[key]]
+      const sum = index.sum(null)
+      const sums = sum === undefined ? none : [sum, sum - sumOfTerms(after) + sumOfTerms(before)]
+      return sum === undefined || sums.some((each) => excessOf(each) > 0n) ? [keys ?? [prefix]] : none
+    },
+    removalScope: (key) => (!isWatched(key) ? undefined : isShared ? '' : key),
+    violation: (subject, state) => {
+      const sum = sumOf(subject, state)
+      if (sum === undefined || excessOf(sum) === 0n) return undefined
+      const involved = keysOf(subject, state)
+      const what = together ? `the sum under "${prefix}"` : involved.join(' + ')
+      const limit = min !== undefined && sum < fixedPoint(min) ? `at least ${min}` : `at most ${max}`
+      return {
+        degree: excessOf(sum),
+        keys: involved,
+        ...(together && { prefix }),
+        message: `${what} must be ${limit}, but would be ${fromFixedPoint(sum)}`,
+        witnesses: () => involved.flatMap((key) => cellsOf(state.entry(key))),
+        removalScope: isShared ? '' : (involved[0] ?? ''),
+      }
+    },
+    isNoWorse: (later, decided, subject, state) => {
+      const sum = sumOf(subject, state) ?? 0n
+      let decidedSum = sum
+      for (const [key, cells] of Map.groupBy(later, (cell) => cell.key)) {
+        const entry = state.entry(key)
+        const earlier = entryBefore(key, cellsOf(entry), cells, decided)
+        decidedSum += fixedPoint(amountIn(earlier, field) ?? 0) - fixedPoint(amountIn(entry, field) ?? 0)
+      }
+      return excessOf(sum) <= excessOf(decidedSum)
+    },
+  }
 }
 
-function isCounted({ type, path }: Touch, field: string | undefined): boolean {
-  if (field === undefined) return type === counter.id || type === register.id
-  return type === register.id ? path === rootPath : type === record.id && isField(path, field)
+/** The counted cells of an entry as they were at a decision: those that changed later are taken from its branches. */
+function entryBefore(
+  key: string,
+  live: readonly LiveCell[],
+  later: readonly LiveCell[],
+  decided: readonly Branch[],
+): Entry {
+  const cells = live.map((cell) => {
+    const { type, path } = cell
+    const isSame = (other: Pick<LiveCell, 'key' | 'type' | 'path'>): boolean =>
+      other.key === key && other.type === type && other.path === path
+    if (!later.some(isSame)) return cell
+    const recorded = decided.flatMap((branch): Sibling[] => {
+      const value = branch.parts.find(isSame)?.value
+      return value === undefined ? [] : [{ ...branch, expires: 0, value }]
+    })
+    return { ...cell, siblings: recorded.slice(-1) }
+  })
+  const ofType = (type: number): Map<Path, Siblings> =>
+    new Map(
+      cells.flatMap((cell) => (cell.type === type && cell.siblings.length > 0 ? [[cell.path, cell.siblings]] : [])),
+    )
+  return { key, cells: (type) => new CellMap(key, ofType(type)), types: () => cells.map(({ type }) => type) }
 }
 
-/** What an entry adds to the sum. */
-export function amountIn(entry: Entry, { settings }: ConflictRule): number {
-  const field = settings['field'] as string | undefined
+/** What an entry adds to the sum. Undefined if it has no such number. */
+function amountIn(entry: Entry, field: string | undefined): number | undefined {
   const types = entry.types()
-  if (field === undefined && types.includes(counter.id)) return counter.read(entry.cells(counter.id)).value as number
-  const type = types.includes(record.id) ? record : register
+  if (field === undefined && types.includes(counter.id)) return counter.read(entry.cells(counter.id)).value
+  const type = field !== undefined && types.includes(record.id) ? record : register
   const held = type.read(entry.cells(type.id)).value as Value | undefined
   const value = field === undefined ? held : isObject(held) ? held[field] : undefined
-  return typeof value === 'number' && Number.isFinite(value) ? value : 0
+  return typeof value === 'number' && Number.isFinite(value) ? value : undefined
 }

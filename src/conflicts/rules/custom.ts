@@ -51,6 +51,7 @@ export const custom: RuleKind = kindOfRule({
   severity: 'medium',
   advice: 'See what the rule is for. Its name says which function found this.',
   looksAtValues: true,
+  lastsWhile: 'sides-live',
   settings: {
     function: someText,
     functionVersion: { ...whole, minimum: 1 },

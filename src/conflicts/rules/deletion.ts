@@ -3,13 +3,14 @@ import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { deletionOf, namesIn, touchOf, under } from './edits.ts'
 import { kindOfRule, type Rival, type RuleKind, type RuleVerdict } from './rule.ts'
-import { isWithin, verdictOn } from './field.ts'
+import { isWithin } from './field.ts'
 
 export const deletion: RuleKind = kindOfRule({
   name: 'delete',
   says: 'one writer deleted what another updated at the same time',
   severity: 'medium',
   advice: 'Decide whether it should be gone. Until then the update is shown.',
+  isPerEntry: true,
   touches: ({ written, drops, deletions }, { prefix }) => {
     if (drops.length === 0 && deletions.length === 0) return under(prefix, written)
     return [
@@ -39,5 +40,6 @@ function verdict(removal: Rival, update: Rival): RuleVerdict | undefined {
   }
   if (removed.type !== updated.type) return undefined
   const isDisputed = removed.path === updated.path || isWithin(namesIn(removed.path), namesIn(updated.path))
-  return isDisputed ? verdictOn(removal) : undefined
+  const { key, type, path } = removed
+  return isDisputed ? { subject: [key], target: { key, type, path } } : undefined
 }

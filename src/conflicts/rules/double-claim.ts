@@ -16,6 +16,7 @@ export const doubleClaim: RuleKind = kindOfRule({
   says: 'two agents hold one claim',
   severity: 'high',
   advice: 'Decide whose work counts. The other agent stops; review its work before you discard it.',
+  isPerEntry: true,
   actsOutside: true,
   touches: ({ written }, { prefix }) =>
     under(prefix, written).filter(({ type, path }) => type === claim.id && path === rootPath),

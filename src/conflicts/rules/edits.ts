@@ -1,6 +1,7 @@
 /**
  * The edits of one delta, as rules see them: values that it put, values that it dropped, entries that it deleted. System entries are
- * left out. So are deletions of expired values, which were agreed on when the value was written.
+ * left out. So are removals of expired values, which were agreed on when the value was written, removals by decisions, which
+ * only take away what lost, and the repairs of `decision-repairs.ts`.
  */
 import { digestOf } from '../../base/digest.ts'
 import { limits } from '../../base/limits.ts'
@@ -15,6 +16,8 @@ import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { set } from '../../crdt/types/set.ts'
 import { isSystemKey } from '../../replica/system-keys.ts'
+import { evidenceAgent, reopenedReason, restoreAgent } from '../keys.ts'
+import { isDecision } from '../record/case-cells.ts'
 import type { ConflictRule, Touch } from './rule.ts'
 
 export interface Put extends CellWrite {
@@ -48,14 +51,15 @@ export class Edits {
   constructor(delta: Delta) {
     const puts: Put[] = []
     const drops: CellWrite[] = []
-    for (const write of delta.writes) {
+    const isRepair = delta.agent === evidenceAgent || (delta.agent === restoreAgent && delta.reason === reopenedReason)
+    for (const write of isRepair ? none : delta.writes) {
       if (isSystemKey(write.key)) continue
       if (write.value !== undefined) puts.push(write as Put)
       else if (delta.reason !== 'expired') drops.push(write)
     }
     this.delta = delta
     this.puts = puts
-    this.drops = drops
+    this.drops = drops.length > 0 && isDecision(delta) ? none : drops
     // A delta that clears an entry and writes to it replaces its content: a snapshot of a document, a log that keeps its newest items.
     this.deletions = delta.clears.filter(({ key }) => !isSystemKey(key) && !puts.some((put) => put.key === key))
   }

@@ -1,19 +1,40 @@
 /**
- * An effect outside of Skein happened twice: two concurrent writers put different receipts under one idempotency key. With `overwritten`, a
- * receipt also counts if an agent wrote it over the receipt of another agent that its node already had: an agent that had looked would not
- * have acted.
+ * An effect outside of Skein happened twice: one idempotency key has two different receipts. Overwriting or deleting a
+ * receipt does not undo its effect, so the index keeps the receipts that a record or a register has had on this node.
+ * It does not keep those with a time to live, nor the items that were removed from a log or a set.
  */
 import { equalBytes } from '../../base/bytes.ts'
 import { digestOf } from '../../base/digest.ts'
-import { encodeValue } from '../../base/msgpack.ts'
+import { limits } from '../../base/limits.ts'
+import { truth } from '../../base/schema.ts'
 import { none } from '../../base/short-lists.ts'
 import type { Value } from '../../base/value.ts'
-import { bucketOf, nestable, touchOf, under } from './edits.ts'
-import { kindOfRule, type Rival, type RuleKind } from './rule.ts'
-import { truth } from '../../base/schema.ts'
+import type { Entry } from '../../crdt/change.ts'
+import type { OriginId } from '../../crdt/dot.ts'
+import { compareSiblings, sameDot } from '../../crdt/merge-cell.ts'
+import { record } from '../../crdt/types/record.ts'
+import type { IndexTerm } from '../../replica/secondary-index.ts'
+import { nestable, type LiveCell } from './edits.ts'
+import { fieldInCell, fieldValues, partWithFields, valueExcerpt, type FieldValue } from './invariant.ts'
+import { kindOfInvariant, type RuleKind } from './rule.ts'
 import { someText } from './settings.ts'
 
-export const doubleEffect: RuleKind = kindOfRule({
+/** The data of a term: a receipt, and the write that recorded it. */
+type Receipt = {
+  readonly idempotencyKey: Value
+  readonly digest: string
+  readonly type: number
+  readonly path: string
+  readonly origin: OriginId
+  readonly seq: number
+  readonly time: number
+  readonly agent: string
+  readonly expires: number
+  /** The value of the cell, or its length if a case would not keep it. */
+  readonly cell: Uint8Array | number
+}
+
+export const doubleEffect: RuleKind = kindOfInvariant({
   name: 'effect',
   says: 'two receipts stand under one idempotency key',
   severity: 'critical',
@@ -24,28 +45,97 @@ export const doubleEffect: RuleKind = kindOfRule({
   settings: {
     receipt: someText,
     'key?': someText,
+    // Nodes of version 0.3 read this from the replicated rules: without it they do not report an overwritten receipt.
     'overwritten?': truth,
   },
-  touches: ({ rows }, { prefix, settings }) => {
-    const receipt = settings['receipt'] as string
-    const keyField = settings['key'] as string | undefined
-    return under(prefix, rows).flatMap((row) => {
-      const proof = row.get(receipt)
-      const key = keyField === undefined ? row.key : row.get(keyField)
-      if (proof === undefined || proof === null || key === undefined) return none
-      const idempotencyKey = nestable(key)
-      const bucket = bucketOf(digestOf([idempotencyKey]))
-      return [{ ...touchOf(row.putOf(receipt), bucket), note: [idempotencyKey, proof] }]
-    })
-  },
-  overwrites: ({ settings }) => settings['overwritten'] === true,
-  judge: (a, b) => {
-    const [key, proof] = noteOf(a)
-    const [, other] = noteOf(b)
-    return equalBytes(encodeValue(proof), encodeValue(other)) ? undefined : { subject: [key] }
+  invariant: ({ prefix, settings }) => {
+    const { receipt: receiptField, key: keyField } = settings as { readonly receipt: string; readonly key?: string }
+    return {
+      prefix,
+      partOf: keyField === undefined ? partWithFields(receiptField) : partWithFields(receiptField, keyField),
+      terms: (entry, part, previous) => {
+        const earlier = previous.map(receiptOf)
+        const live = fieldValues(entry, part, receiptField, 'all').flatMap((found) => {
+          const digest = digestOf(nestable(found.value))
+          // A receipt stays under the key that it was recorded with, even if the entry is reused for another key.
+          const indexed = earlier.find((receipt) => sameDot(receipt, found.sibling) && receipt.digest === digest)
+          return indexed ?? newReceipt(entry, found, digest, keyField) ?? none
+        })
+        const isRetained = (receipt: Receipt): boolean =>
+          receipt.expires === 0 && !live.some((other) => isSameReceipt(receipt, other))
+        const retained = part === '' ? earlier.filter(isRetained).slice(-limits.retainedReceipts) : none
+        return [...retained, ...live].map((data) => ({ value: digestOf([data.idempotencyKey]), data }))
+      },
+      subjects: (_, { after }, index) =>
+        after
+          .filter((term) => index.count(term.value) > 1 || after.some((other) => isRival(term, other)))
+          .map((term) => [receiptOf(term).idempotencyKey]),
+      violation: ([idempotencyKey = null], state) => {
+        const members = state.members(digestOf([idempotencyKey]))
+        const occurrences = new Set(members.flatMap(({ terms }) => terms.map((term) => receiptOf(term).digest)))
+        const degree = occurrences.size
+        if (degree < 2) return undefined
+        return {
+          degree,
+          occurrences,
+          keys: members.map(({ key }) => key),
+          message: `${valueExcerpt(idempotencyKey)} must have one receipt, but has ${degree}`,
+          witnesses: () => members.flatMap(({ key, terms }) => terms.map((term) => witnessOf(key, receiptOf(term)))),
+        }
+      },
+      // A receipt that was decided on and is written again is no further effect.
+      isNoWorse: (later, decided) =>
+        later.every(({ type, path, siblings }) =>
+          siblings.every(({ value }) =>
+            decided
+              .flatMap(({ parts }) => parts)
+              .some((part) => {
+                if (part.value === undefined || part.type !== type) return false
+                if (type === record.id) return equalBytes(part.value, value)
+                const receipts = [
+                  fieldInCell(part, part.value, receiptField),
+                  fieldInCell({ type, path }, value, receiptField),
+                ]
+                return new Set(receipts.map((receipt) => digestOf(nestable(receipt)))).size === 1
+              }),
+          ),
+        ),
+    }
   },
 })
 
-function noteOf({ touch }: Rival): readonly [idempotencyKey: Value, receipt: Value] {
-  return touch.note as readonly [Value, Value]
+function receiptOf({ data }: IndexTerm): Receipt {
+  return data as Receipt
+}
+
+function isRival(a: IndexTerm, b: IndexTerm): boolean {
+  return a !== b && a.value === b.value
+}
+
+function isSameReceipt(a: Receipt, b: Receipt): boolean {
+  return a.digest === b.digest && digestOf(a.idempotencyKey) === digestOf(b.idempotencyKey)
+}
+
+function newReceipt(entry: Entry, found: FieldValue, digest: string, keyField?: string): Receipt | undefined {
+  const key = keyField === undefined ? entry.key : idempotencyKeyOf(entry, found, keyField)
+  if (key === null) return undefined
+  const { type, path, sibling } = found
+  const { origin, seq, time, agent, expires, value } = sibling
+  const cell = value.length > limits.caseValueBytes ? value.length : value.slice()
+  return { idempotencyKey: nestable(key), digest, type, path, origin, seq, time, agent, expires, cell }
+}
+
+/** In a record, the key that was written with the receipt, else the last one before it, else the first one after it. */
+function idempotencyKeyOf(entry: Entry, receipt: FieldValue, keyField: string): Value {
+  if (receipt.type !== record.id) return fieldInCell(receipt, receipt.sibling.value, keyField)
+  const keys = fieldValues(entry, '', keyField, 'all')
+    .filter(({ type }) => type === record.id)
+    .sort((a, b) => compareSiblings(a.sibling, b.sibling))
+  return (keys.findLast(({ sibling }) => compareSiblings(sibling, receipt.sibling) <= 0) ?? keys[0])?.value ?? null
+}
+
+function witnessOf(key: string, { type, path, origin, seq, time, agent, expires, cell }: Receipt): LiveCell {
+  // Of a value this long, a case records only the length.
+  const value = typeof cell === 'number' ? new Uint8Array(cell) : cell
+  return { key, type, path, siblings: [{ origin, seq, time, agent, expires, value }] }
 }

@@ -13,6 +13,8 @@ export const exclusive: RuleKind = kindOfRule({
   severity: 'high',
   safe: 'hold',
   advice: 'Find out which of the two really happened, and write that.',
+  isPerEntry: true,
+  lastsWhile: 'values-conflict',
   settings: {
     'field?': someText,
     values: { ...listOf({ ...listOf(text), minItems: 2 }), minItems: 1 },

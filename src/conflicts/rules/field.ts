@@ -15,7 +15,10 @@ export const field: RuleKind = kindOfRule({
   says: 'two concurrent writes gave one field different values',
   severity: 'medium',
   safe: 'keep-last',
-  advice: 'Pick the right value, or write a merged one. Until then the newer one is shown.',
+  advice:
+    'Pick a side, which undoes the whole change of the others, or write a merged value. Until then the newer value is shown.',
+  isPerEntry: true,
+  lastsWhile: 'values-conflict',
   settings: { 'fields?': someTexts },
   touches: ({ puts }, { prefix, settings }) => {
     const fields = settings['fields'] as readonly string[] | undefined
@@ -32,11 +35,11 @@ export const field: RuleKind = kindOfRule({
     const { touch: one } = a
     const { touch: other } = b
     if (one.type !== other.type) return undefined
-    if (one.path === other.path) return sameValue(a, b) ? undefined : verdictOn(a)
+    if (one.path === other.path) return sameValue(a, b) ? undefined : verdictOnEntry(a)
     // A value and the fields of an object in the same place: only one of them is shown.
     const [upper, lower] = namesIn(one.path).length < namesIn(other.path).length ? [a, b] : [b, a]
     if (!isWithin(namesIn(upper.touch.path), namesIn(lower.touch.path)) || isEmptyObject(upper)) return undefined
-    return verdictOn(upper)
+    return verdictOnEntry(upper)
   },
   agree: areEqual,
 })
@@ -53,6 +56,11 @@ export function sameValue({ touch: a }: Rival, { touch: b }: Rival): boolean {
 /** An object is written as `{}` and its fields, so `{}` contradicts none of them. */
 function isEmptyObject({ touch: { value } }: Rival): boolean {
   return value?.length === 1 && value[0] === 0x80
+}
+
+/** All fields of an entry share one case, so fields that were written together are decided together. */
+function verdictOnEntry({ touch: { key, type, path } }: Rival): RuleVerdict {
+  return { subject: [key, type, none], target: { key, type, path } }
 }
 
 /** The subject is the field that was touched, and a decision writes it. */

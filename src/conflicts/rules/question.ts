@@ -3,7 +3,7 @@
  * space. A declared rule changes how the questions that it fits are treated.
  */
 import { none } from '../../base/short-lists.ts'
-import { deciders, kindOfRule, type ConflictRule, type Decider, type RuleKind } from './rule.ts'
+import { deciders, kindOfRule, watches, type ConflictRule, type Decider, type RuleKind } from './rule.ts'
 import { oneOf } from '../../base/schema.ts'
 import { invalidSetting, someText } from './settings.ts'
 
@@ -13,6 +13,7 @@ export const question: RuleKind = kindOfRule({
   severity: 'medium',
   decides: 'person',
   advice: 'Answer it.',
+  isPerEntry: true,
   settings: { 'why?': someText, 'decides?': oneOf(deciders) },
   check: ({ safe = 'keep-both' }) => {
     // The result of a worker that was taken for lost must find its place.
@@ -22,12 +23,12 @@ export const question: RuleKind = kindOfRule({
   judge: () => undefined,
 })
 
-const standard: ConflictRule = { ...question, kind: question, prefix: '', settings: {} }
+const standard: ConflictRule = { ...question, kind: question, prefix: '', except: [], settings: {} }
 
 /** The first declared rule that fits, or else the one that is always in force. */
 export function ruleFor(key: string, why: string, rules: readonly ConflictRule[]): ConflictRule {
-  const fits = ({ kind, prefix, settings }: ConflictRule): boolean =>
-    kind === question && key.startsWith(prefix) && (settings['why'] ?? why) === why
+  const fits = (rule: ConflictRule): boolean =>
+    rule.kind === question && watches(rule, key) && (rule.settings['why'] ?? why) === why
   const rule = rules.find(fits) ?? standard
   // After repeated failures, every agent knows as much as a person.
   const usual: Decider = why === 'spent' ? 'anyone' : question.decides

@@ -1,31 +1,55 @@
-/** A parent was deleted while a child was put under it. */
-import { none } from '../../base/short-lists.ts'
-import { deletionOf, touchOf, under } from './edits.ts'
-import { kindOfRule, type Rival, type RuleKind, type RuleVerdict } from './rule.ts'
+/** An entry refers to another one that does not exist. */
+import { limits } from '../../base/limits.ts'
 import { text } from '../../base/schema.ts'
+import { none } from '../../base/short-lists.ts'
+import type { Value } from '../../base/value.ts'
+import { fieldValues, isUserKey, partWithFields, partsWithValue, valueExcerpt, witnessOf } from './invariant.ts'
+import { kindOfInvariant, type RuleKind } from './rule.ts'
 import { someText } from './settings.ts'
 
-export const reference: RuleKind = kindOfRule({
+export const reference: RuleKind = kindOfInvariant({
   name: 'reference',
-  says: 'an entry refers to one that was deleted at the same time',
+  says: 'an entry refers to one that does not exist',
   severity: 'high',
   advice: 'Restore the parent, move the child, or delete the child too.',
   settings: {
     field: someText,
     to: { ...text, description: 'The prefix of the keys that are referred to.' },
   },
-  touches: ({ rows, deletions }, { prefix, settings }) => {
+  invariant: ({ prefix, settings }) => {
     const { field, to } = settings as { readonly field: string; readonly to: string }
-    const children = under(prefix, rows).flatMap((row) => {
-      const parent = row.get(field)
-      return typeof parent === 'string' ? [touchOf(row.putOf(field), to + parent)] : none
-    })
-    return [...children, ...under(to, deletions).map(({ key, type }) => deletionOf(key, type, key))]
+    // A name that is cut is still too long to be a key.
+    const parentOf = (name: Value): string | undefined =>
+      typeof name === 'string' ? (to + name).slice(0, limits.keyBytes + 1).toWellFormed() : undefined
+    return {
+      prefix,
+      referencedPrefix: to,
+      partOf: partWithFields(field),
+      terms: (entry, part) =>
+        fieldValues(entry, part, field, 'shown').flatMap(({ value }) => {
+          const parent = parentOf(value)
+          return parent === undefined ? none : [{ value: parent }]
+        }),
+      subjects: (key, { before, after }) => [...after, ...before].map(({ value }) => [value, key]),
+      removalScope: (key) => (key.startsWith(to) ? key : undefined),
+      violation: ([parent, child], state) => {
+        if (typeof parent !== 'string' || typeof child !== 'string') return undefined
+        if (isUserKey(parent) && state.entry(parent).types().length > 0) return undefined
+        if (!isUserKey(child)) return undefined
+        const entry = state.entry(child)
+        const witnesses = partsWithValue(entry, parent, state)
+          .flatMap((part) => fieldValues(entry, part, field, 'shown'))
+          .filter(({ value }) => parentOf(value) === parent)
+          .map((found) => witnessOf(child, found))
+        if (witnesses.length === 0) return undefined
+        return {
+          degree: witnesses.length,
+          keys: [child, parent],
+          message: `${field} of ${child} must refer to an entry that exists, but ${valueExcerpt(parent)} would not`,
+          witnesses: () => witnesses,
+          removalScope: parent,
+        }
+      },
+    }
   },
-  sort: ({ act }) => (act === 'put' ? 1 : 2),
-  judge: (a, b) => verdict(a, b) ?? verdict(b, a),
 })
-
-function verdict({ touch: parent }: Rival, { touch: child }: Rival): RuleVerdict | undefined {
-  return parent.act === 'delete' && child.act === 'put' ? { subject: [parent.key, child.key] } : undefined
-}

@@ -3,13 +3,14 @@
  * whether both can stand. A new kind is one file in `rules/` and one line in its table.
  *
  * A rule is pure. Where possible it judges deltas and not cells: every node with the same two deltas then reaches the same verdict, in
- * whatever order it received others. Rules about many cells together also read current values.
+ * whatever order it received others. A custom rule also reads current values. Invariants are judged on the state: see `invariant.ts`.
  */
 import type { Value } from '../../base/value.ts'
 import type { Path, TypeId } from '../../crdt/merge-cell.ts'
 import type { Entry } from '../../crdt/change.ts'
 import { compareDots, type Dot, type ReadonlyVector } from '../../crdt/dot.ts'
 import type { Edits } from './edits.ts'
+import type { Invariant } from './invariant.ts'
 import type { Meeting } from './custom.ts'
 import type { SchemaFields } from '../../base/schema.ts'
 import type { RuleSettings } from './settings.ts'
@@ -77,8 +78,6 @@ export interface Disputed {
 /** Current values, for rules about several cells together. */
 export interface Values {
   entry(key: string): Entry
-  /** The sum over all entries under the rule's prefix. Undefined if it is not known. */
-  total?(rule: ConflictRule): number | undefined
   /** Calls the custom function of a rule for some meetings. Undefined stands for a missing answer. */
   custom?(rule: ConflictRule, meetings: () => readonly (Meeting | undefined)[]): readonly (boolean | undefined)[]
 }
@@ -95,7 +94,17 @@ export interface ConflictRule extends Pick<RuleKind, 'severity' | 'safe' | 'deci
   readonly name: string
   readonly kind: RuleKind
   readonly prefix: string
+  readonly except: readonly string[]
   readonly settings: RuleSettings
+}
+
+/** Whether a rule applies to an entry. */
+export function watches({ prefix, except }: ConflictRule, key: string): boolean {
+  return key.startsWith(prefix) && !isExcepted({ except }, key)
+}
+
+export function isExcepted({ except }: Pick<ConflictRule, 'except'>, key: string): boolean {
+  return except.some((prefix) => key.startsWith(prefix))
 }
 
 /**
@@ -117,12 +126,21 @@ export interface RuleKind {
   readonly advice: string
   /** The branches may have had effects outside of Skein, which a changed value does not undo. */
   readonly actsOutside?: true
+  /** Rules of this kind compare only concurrent changes of one entry, and make one case for each entry. */
+  readonly isPerEntry?: true
+  /**
+   * Closes a case before all of its sides are overwritten. `values-conflict`: it lasts while the rule objects to two live
+   * values of the entry. `sides-live`: it lasts while two of its branches have live values.
+   */
+  readonly lastsWhile?: 'values-conflict' | 'sides-live'
   /** Rules of this kind judge current values, not only the two deltas. */
   readonly looksAtValues?: true
   /** The settings of this kind, beside those that every rule has. */
   readonly settings: SchemaFields
   /** Checks settings that depend on each other. Throws `invalid_argument`. */
   check?(settings: RuleSettings): void
+  /** Rules of this kind are evaluated on the state, and compare no deltas. */
+  invariant?(rule: ConflictRule): Invariant
   touches(edits: Edits, rule: ConflictRule): readonly Touch[]
   /** The default is sort 0 for every touch. */
   sort?(touch: Touch): Sort
@@ -131,10 +149,13 @@ export interface RuleKind {
    * changes.
    */
   readings?(edits: Edits, rule: ConflictRule): readonly StatedReading[]
-  /** Whether to compare a write with what it superseded, if another agent had written that. */
-  overwrites?(rule: ConflictRule): boolean
   /** Judges two concurrent touches in one bucket. The order of the two does not matter. */
   judge(a: Rival, b: Rival, rule: ConflictRule, values: Values): RuleVerdict | undefined
+  /**
+   * Judges a write with `basedOn` against an earlier change to the entry that its writer had not seen. Provided if the
+   * later delta can build on the earlier one, which a concurrent delta cannot. `judge` is called as well.
+   */
+  readonly judgeSuccessive?: (earlier: Edits, later: Edits, key: string) => RuleVerdict | undefined
   /** Judges many touches against one. Provided if a single call is expensive. */
   judgeAll?(
     others: readonly Rival[],
@@ -151,4 +172,10 @@ const usual = { version: 1, safe: 'keep-both', decides: 'agent', settings: {} } 
 
 export function kindOfRule(kind: Omit<RuleKind, keyof typeof usual> & Partial<RuleKind>): RuleKind {
   return { ...usual, ...kind }
+}
+
+export function kindOfInvariant(
+  kind: Omit<Parameters<typeof kindOfRule>[0], 'touches' | 'judge'> & Pick<Required<RuleKind>, 'invariant'>,
+): RuleKind {
+  return kindOfRule({ ...kind, touches: () => [], judge: () => undefined })
 }

@@ -20,6 +20,10 @@ export interface SpaceView extends Values {
   floor(origin: OriginId): number
   delta(dot: Dot): Delta | undefined
   body(dot: Dot): Uint8Array | undefined
+  /** The origins that wrote most recently, the latest first. */
+  recentOrigins(count: number): readonly OriginId[]
+  /** The position of a delta in the order in which this node applied them. Undefined if it has left the log. */
+  place(dot: Dot): number | undefined
 }
 
 export function ruleView(space: Space): SpaceView {
@@ -33,6 +37,12 @@ export function ruleView(space: Space): SpaceView {
     floor: (origin) => space.logs.get(origin)?.floor ?? 1,
     delta: (dot) => deltaAt(space, dot),
     body: (dot) => bodyAt(space, dot),
+    recentOrigins: (count) =>
+      [...space.logs.values()]
+        .sort((a, b) => b.time - a.time)
+        .slice(0, count)
+        .map(({ origin }) => origin),
+    place: ({ origin, seq }) => space.logs.get(origin)?.remains(seq)?.place,
   }
 }
 
@@ -57,21 +67,53 @@ export function hadSeen(writer: Dot, context: Seen, dot: Dot): boolean {
  * backwards to the last mention. If there is none as far as the log reaches, and none after the delta, the writer knew as much as now. If there is one
  * after it, the writer knew as much as at its first delta.
  */
-export function sawUpTo(space: SpaceView, { origin, seq }: Dot, other: OriginId): number {
-  if (other === origin) return seq - 1
+export function sawUpTo(space: SpaceView, dot: Dot, other: OriginId): number {
+  if (other === dot.origin) return dot.seq - 1
+  let runs = runsByView.get(space)
+  if (runs === undefined || runs.size > runsKept) runsByView.set(space, (runs = new Map<string, KnowledgeRun>()))
+  const name = dot.origin + other
+  const known = runs.get(name)
+  if (known !== undefined && known.from <= dot.seq && dot.seq <= known.to) return known.saw
+  const run = runEndingAt(space, dot, other, known)
+  runs.set(name, run)
+  return run.saw
+}
+
+/** Consecutive deltas of one origin whose writer had seen the same of another. All deltas of a partition are one run. */
+interface KnowledgeRun {
+  readonly from: number
+  readonly to: number
+  readonly saw: number
+}
+
+/** The last run that was read for each pair of origins, so that many cases after a partition read the log once. */
+const runsByView = new WeakMap<SpaceView, Map<string, KnowledgeRun>>()
+const runsKept = 1024
+
+function runEndingAt(
+  space: SpaceView,
+  { origin, seq }: Dot,
+  other: OriginId,
+  known: KnowledgeRun | undefined,
+): KnowledgeRun {
   const mentionIn = (at: number): Dot | undefined =>
     space.delta({ origin, seq: at })?.context.find((dot) => dot.origin === other)
   const floor = space.floor(origin)
   for (let at = seq; at >= floor; at--) {
+    if (at === known?.to) return { ...known, to: seq }
     const mention = mentionIn(at)
-    if (mention !== undefined) return mention.seq
+    if (mention !== undefined) return { from: at, to: seq, saw: mention.seq }
   }
+  return { from: Math.min(floor, seq), to: seq, saw: sawBeforeMention(space, { origin, seq }, other) }
+}
+
+function sawBeforeMention(space: SpaceView, { origin, seq }: Dot, other: OriginId): number {
   const now = space.seen(origin).get(other) ?? 0
   if (now === 0) return 0
   for (let at = seq + 1; at <= space.head(origin); at++) {
     // A delta that cannot be read may have mentioned it first.
     if (space.delta({ origin, seq: at }) === undefined) return 0
-    const next = mentionIn(at)
+    const next = space.delta({ origin, seq: at })?.context.find((dot) => dot.origin === other)
     if (next === undefined) continue
     const early = space.seenEarly(origin, other)
     return early < next.seq ? early : 0

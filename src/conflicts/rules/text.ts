@@ -9,8 +9,8 @@ import { limits } from '../../base/limits.ts'
 import { encodeValue } from '../../base/msgpack.ts'
 import type { Value } from '../../base/value.ts'
 import { text } from '../../crdt/types/text.ts'
-import { structKind, type Struct, type UnitId } from '../../crdt/types/yjs-check.ts'
-import { bucketOf, under, type Put } from './edits.ts'
+import { structKind, type Struct, type UnitId, type Update } from '../../crdt/types/yjs-check.ts'
+import { bucketOf, under, type Edits, type Put } from './edits.ts'
 import { kindOfRule, type RuleKind, type Touch } from './rule.ts'
 import { UnitRanges, rangesOf, unitName, type UnitRange } from './unit-ranges.ts'
 import { isEdit, updatesIn } from './document.ts'
@@ -32,10 +32,11 @@ const blockUnits = 1024
 
 export const textOverlap: RuleKind = kindOfRule({
   name: 'text',
-  version: 2,
+  version: 3,
   says: 'two concurrent edits changed one passage of a text',
   severity: 'low',
   advice: 'Read the passage as it is now, and write it as it should be.',
+  isPerEntry: true,
   touches: ({ puts }, { prefix }) => {
     const edits = under(prefix, puts).filter((put) => put.type === text.id && isEdit(put))
     return [...Map.groupBy(edits, ({ key }) => key).values()].flatMap((some) => touchesOf(some as [Put, ...Put[]]))
@@ -46,7 +47,29 @@ export const textOverlap: RuleKind = kindOfRule({
     const [one, other] = [a.note, b.note] as unknown as readonly (BlockEdit | undefined)[]
     return one === undefined || other === undefined || overlap(one, other) ? { subject: [a.key] } : undefined
   },
+  judgeSuccessive: (earlier, later, key) => (editsOver(earlier, later, key) ? { subject: [key] } : undefined),
 })
+
+/**
+ * Whether the later edit deleted letters that the earlier one had inserted, inserted between two of them, or deleted
+ * the letters on both sides of what the earlier one had deleted.
+ */
+function editsOver(earlier: Edits, later: Edits, key: string): boolean {
+  const updatesOf = ({ puts }: Edits): Update[] =>
+    updatesIn(puts.filter((put) => put.key === key && put.type === text.id && isEdit(put)))
+  const before = rangesOf(updatesOf(earlier))
+  const updates = updatesOf(later)
+  const { inserted, deleted, removed } = rangesOf(updates)
+  const structs = updates.flatMap(({ sections }) => sections.flatMap((section) => section.structs))
+  const isOfEarlier = (unit: UnitId): boolean => before.inserted.has(unit)
+  return (
+    removed.some((range) => before.inserted.overlaps(range)) ||
+    placesOf(structs, inserted, removed.length > 0).gaps.some((gap) => gap.every(isOfEarlier)) ||
+    before.removed.some(
+      ([client, from, to]) => deleted.has({ client, clock: from - 1 }) && deleted.has({ client, clock: to }),
+    )
+  )
+}
 
 /**
  * Two edits meet in a bucket for each place where both inserted, which is a conflict by itself, and in a bucket for each block in which one
@@ -73,7 +96,7 @@ function touchesOf(puts: readonly [Put, ...Put[]]): Touch[] {
     deleted: deleted.reduce((sum, [, from, to]) => sum + to - from, 0),
   }
   const touch = { act: 'put', key, type, path, value: encodeValue(evidence), over: [] } as const
-  const { places, gaps } = placesOf(structs, inserted)
+  const { places, gaps } = placesOf(structs, inserted, deleted.length > 0)
   return [
     ...Array.from(places, (place) => ({ ...touch, bucket: bucketOf(key, place) })),
     ...Array.from(blocksOf(gaps, deleted.slice(0, limits.textPieces)), ([block, edit]) => {
@@ -82,16 +105,21 @@ function touchesOf(puts: readonly [Put, ...Put[]]): Touch[] {
   ]
 }
 
-/** Where the edit inserted something, except behind its own insertions. */
+/**
+ * Where the edit inserted something, except behind its own insertions. Appending to the text changes no passage, unless
+ * the edit `isReplacing` letters.
+ */
 function placesOf(
   structs: readonly Struct[],
   own: UnitRanges,
+  isReplacing: boolean,
 ): { readonly places: ReadonlySet<string>; readonly gaps: readonly Gap[] } {
   const places = new Set<string>()
   const gaps: Gap[] = []
   const isPlace = ({ kind, left }: Struct): boolean =>
     kind !== structKind.gc && kind !== structKind.skip && (left === undefined || !own.has(left))
   for (const { left, right, parent } of structs.filter(isPlace).slice(0, limits.textPieces)) {
+    if (right === undefined && left !== undefined && !isReplacing) continue
     if (left !== undefined) places.add(`behind ${unitName(left)}`)
     // A document has several texts. Only a struct without neighbours names the one that it begins.
     else if (parent !== undefined) places.add(`in ${typeof parent === 'object' ? unitName(parent) : parent}`)

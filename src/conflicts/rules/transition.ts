@@ -17,6 +17,8 @@ export const transition: RuleKind = kindOfRule({
   severity: 'high',
   safe: 'hold',
   advice: 'Find out which state is true, and write it.',
+  isPerEntry: true,
+  lastsWhile: 'values-conflict',
   settings: {
     'field?': someText,
     steps: mapOf(listOf(text), 'From each state to the states that may follow.'),

@@ -9,6 +9,8 @@ export const typesUnderOneKey: RuleKind = kindOfRule({
   says: 'one key was given two types',
   severity: 'medium',
   advice: 'Move one of the two to another key. An untyped read shows the newest.',
+  isPerEntry: true,
+  lastsWhile: 'values-conflict',
   touches: ({ written }, { prefix }) => under(prefix, written),
   // Most entries are records or registers. Those of one type need no comparison.
   sort: ({ type }) => (type === record.id ? 1 : type === register.id ? 2 : 0),

@@ -1,24 +1,49 @@
-/** Two entries were given the same value, which only one of them may have: an external id, a name. */
+/** Two entries have the same value, which only one of them may have: an external id, a name. */
 import { digestOf } from '../../base/digest.ts'
-import { none } from '../../base/short-lists.ts'
-import type { Value } from '../../base/value.ts'
-import { nestable, touchOf, under } from './edits.ts'
-import { kindOfRule, type RuleKind } from './rule.ts'
+import { nestable } from './edits.ts'
+import { fieldValues, partWithFields, valueExcerpt, witnessOf } from './invariant.ts'
+import { kindOfInvariant, type RuleKind } from './rule.ts'
 import { someText } from './settings.ts'
 
-export const unique: RuleKind = kindOfRule({
+export const unique: RuleKind = kindOfInvariant({
   name: 'unique',
   says: 'two entries have one value that only one may have',
   severity: 'high',
   advice: 'Merge the two entries if they mean the same thing. Otherwise give one of them another value.',
   settings: { field: someText },
-  touches: ({ rows }, { prefix, settings }) =>
-    under(prefix, rows).flatMap((row) => {
-      const field = settings['field'] as string
-      const held = row.get(field)
-      if (held === undefined || held === null) return none
-      const note = nestable(held)
-      return [{ ...touchOf(row.putOf(field), digestOf([note])), note }]
-    }),
-  judge: (a, b) => (a.touch.key === b.touch.key ? undefined : { subject: [a.touch.note as Value] }),
+  invariant: ({ prefix, settings }) => {
+    const field = settings['field'] as string
+    return {
+      prefix,
+      partOf: partWithFields(field),
+      // Only equality matters, and a digest bounds the length of the row key.
+      terms: (entry, part) =>
+        fieldValues(entry, part, field, 'shown').map(({ value }) => {
+          const data = nestable(value)
+          return { value: digestOf([data]), data }
+        }),
+      subjects: (_, { before, after }, index) =>
+        [
+          ...after.filter(({ value }) => index.count(value) > 1),
+          ...before.filter(({ value }) => index.count(value) > 0 && !after.some((term) => term.value === value)),
+        ].map(({ data = null }) => [data]),
+      violation: ([value = null], state) => {
+        const digest = digestOf([value])
+        const members = state.members(digest)
+        const keys = [...new Set(members.map(({ key }) => key))]
+        if (keys.length < 2) return undefined
+        return {
+          degree: state.count(digest),
+          keys,
+          message: `${field} must be unique, but ${keys[0]} and ${keys[1]} would both have ${valueExcerpt(value)}`,
+          witnesses: () =>
+            members.flatMap(({ key, part }) =>
+              fieldValues(state.entry(key), part, field, 'shown')
+                .filter((found) => digestOf([nestable(found.value)]) === digest)
+                .map((found) => witnessOf(key, found)),
+            ),
+        }
+      },
+    }
+  },
 })

@@ -31,6 +31,11 @@ export class UnitRanges {
     return clock < (known[countUpTo(known, clock) - 1]?.[1] ?? 0)
   }
 
+  overlaps([client, from, to]: UnitRange): boolean {
+    const known = this.#byClient.get(client) ?? []
+    return from < (known[countUpTo(known, to - 1) - 1]?.[1] ?? 0)
+  }
+
   /** The parts of a range that are not in this set. */
   without([client, start, end]: UnitRange): UnitRange[] {
     const known = this.#byClient.get(client) ?? []

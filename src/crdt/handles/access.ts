@@ -53,7 +53,7 @@ export interface Read<T, Other = unknown> {
   readonly conflicts?: readonly string[]
   /** The agent that wrote the newest part of the entry, and when (milliseconds). */
   readonly by: { readonly agent: string; readonly at: number } | undefined
-  /** A causal token of the state that was read. */
+  /** Names the state that was read, for `basedOn`. Empty if the entry does not exist. */
   readonly version: string
 }
 

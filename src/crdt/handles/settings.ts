@@ -4,6 +4,7 @@ import { utf8Length } from '../../base/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { checkOptions } from '../../base/options.ts'
+import { checkBasedOn, type BasedOn } from '../../base/based-on.ts'
 
 export interface WriteSettings {
   /** The name of the writing agent. It is stored with every delta and shown in history and conflicts. */
@@ -13,11 +14,18 @@ export interface WriteSettings {
   readonly durability?: Durability
   /** Delete the written value after this time, unless it has been overwritten by then. */
   readonly ttlMs?: number
+  /**
+   * The `version` of the read on which the write is based; for a transaction over several entries, the versions by key.
+   * What other agents changed after that read counts as concurrent: it is not overwritten, and conflict rules apply.
+   */
+  readonly basedOn?: BasedOn
 }
+
+const settingNames = ['agent', 'reason', 'durability', 'ttlMs', 'basedOn'] as const
 
 /** Returns the values that were checked: a getter could return something else the next time. */
 export function checkSettings(settings: WriteSettings): WriteSettings {
-  const { agent, reason, durability, ttlMs } = checkOptions(settings, ['agent', 'reason', 'durability', 'ttlMs'])
+  const { agent, reason, durability, ttlMs, basedOn } = checkOptions(settings, settingNames)
   if (agent !== undefined) checkName(agent, 'agent name', limits.agentBytes)
   if (reason !== undefined) checkName(reason, 'reason', limits.reasonBytes)
   if (durability !== undefined) checkDurability(durability)
@@ -29,6 +37,7 @@ export function checkSettings(settings: WriteSettings): WriteSettings {
     ...(reason !== undefined && { reason }),
     ...(durability !== undefined && { durability }),
     ...(ttlMs !== undefined && { ttlMs }),
+    ...(basedOn !== undefined && { basedOn: checkBasedOn(basedOn) }),
   }
 }
 

@@ -343,6 +343,7 @@ export const record: CrdtType<Fields> = {
   merge: 'field by field; in one field the newest write wins, concurrent ones stay readable',
   expiring: true,
   repeatable: true,
+  overwrites: true,
   operations: {
     set: {
       parameters: ['fields'],

@@ -18,6 +18,7 @@ export const register: CrdtType<Value | undefined> = {
   merge: 'the newest write wins; concurrent ones stay readable until the next write',
   expiring: true,
   repeatable: true,
+  overwrites: true,
   operations: {
     set: {
       parameters: ['value'],

@@ -7,7 +7,7 @@ import { automergeDoc, doc } from '../../crdt/types/doc.ts'
 import { log } from '../../crdt/types/log.ts'
 import { typeCalled, type TypeName } from '../../crdt/types/all-types.ts'
 import { stateAsUpdate, text, ydoc } from '../../crdt/types/text.ts'
-import { Latest } from '../../crdt/latest.ts'
+import { summarizeCells } from '../../crdt/entry-summary.ts'
 import { versionOf } from '../../crdt/version.ts'
 import type { Access, CellSibling, HistoryItem, Read, WatchOptions } from '../../crdt/handles/access.ts'
 import * as shared from '../../crdt/handles/handles.ts'
@@ -86,7 +86,7 @@ export abstract class EntryAccess implements Access<Embedded> {
     const cells = this.cells(key, type)
     const { value: own, concurrent } = shown(type.read(cells), name, key)
     const value = name === 'budget' ? this.present(own as BudgetState, key) : own
-    const { last, heads } = cells.latest?.() ?? latestOf(cells)
+    const { last, heads, digest } = summarizeCells(type.id, cells)
     const by = last && written(last, undefined)
     return {
       // A record without fields does not exist.
@@ -95,7 +95,7 @@ export abstract class EntryAccess implements Access<Embedded> {
       concurrent,
       ...this.conflicts(key),
       by: by && { agent: by.agent, at: by.at },
-      version: versionOf(heads),
+      version: last === undefined ? '' : `${versionOf(heads)}~${digest}`,
     }
   }
 
@@ -140,12 +140,6 @@ export abstract class EntryAccess implements Access<Embedded> {
   bytes(bytes: Uint8Array): Uint8Array {
     return bytes
   }
-}
-
-function latestOf(cells: Cells): Latest {
-  const latest = new Latest()
-  for (const [, siblings] of cells.all()) latest.add(siblings)
-  return latest
 }
 
 function notHere(what: string): Error {

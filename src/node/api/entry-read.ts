@@ -7,7 +7,8 @@
  */
 import { SkeinError, type ErrorCode } from '../../base/errors.ts'
 import { decodeValue } from '../../base/msgpack.ts'
-import { cellKey, type Entry } from '../../crdt/change.ts'
+import type { Entry } from '../../crdt/change.ts'
+import { summarizeCells } from '../../crdt/entry-summary.ts'
 import { pathValue, type Sibling, type TypeId } from '../../crdt/merge-cell.ts'
 import { Latest } from '../../crdt/latest.ts'
 import { written, type Cells, type CrdtType, type Reading, type Written } from '../../crdt/type.ts'
@@ -126,16 +127,9 @@ function liveOf(entry: Entry, shown: TypeId): { readonly live: Latest; readonly 
   const live = new Latest()
   let last: Sibling | undefined
   for (const type of entry.types()) {
-    const cells = entry.cells(type)
-    const ofType = cells.latest?.() ?? latestOf(type, cells)
+    const ofType = summarizeCells(type, entry.cells(type))
     if (type === shown) last = ofType.last
     live.join(ofType)
   }
   return { live, last }
-}
-
-function latestOf(type: TypeId, cells: Cells): Latest {
-  const latest = new Latest()
-  for (const [path, siblings] of cells.all()) latest.addCell(cellKey(type, path), siblings)
-  return latest
 }

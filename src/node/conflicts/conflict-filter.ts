@@ -20,9 +20,10 @@ export const conflictFilters = {
 const filters = object(conflictFilters)
 export interface ConflictOptions extends ValueOf<typeof filters> {}
 
-/** People decide it now. Agents and policies decide the others, and people those that are overdue. */
-export const waitsForPeople = ({ decides, overdue, stage }: Pick<Conflict, 'decides' | 'overdue' | 'stage'>): boolean =>
-  stage !== 'snoozed' && (decides !== 'agent' || overdue)
+/** Whether people should decide it now: the rule asks for them, it is overdue, or it blocks writes and nothing else will decide it. */
+export function waitsForPeople(conflict: Pick<Conflict, 'decides' | 'overdue' | 'stage' | 'isEscalated'>): boolean {
+  return conflict.stage !== 'snoozed' && (conflict.decides !== 'agent' || conflict.overdue || conflict.isEscalated)
+}
 
 /** The earliest due time first. */
 export function byDueTime(one: DuePlace, other: DuePlace): number {

@@ -278,7 +278,10 @@ test('[M14] a value with the deepest nesting is compared under every rule', asyn
     .space('s')
     .record('t2')
     .set({ by: deep as string, at: 2 })
-  other.space('s').record('t3').set({ by: 'x' })
+  other
+    .space('s')
+    .record('t3')
+    .set({ by: deep as string })
   take(node, other)
   const found = await Array.fromAsync(node.conflicts.list())
   expect([...new Set(found.map(({ rule }) => rule))].sort()).toEqual(['effect', 'field', 'unique'])

@@ -1,18 +1,23 @@
-/** Validates the configured targets, resolvers and actions for conflicts, and converts them to endpoints. */
+/** Validates the configured targets, resolvers, detectors and actions for conflicts, and converts them to endpoints. */
 import { isAbsolute } from 'node:path'
 import { SkeinError } from '../../base/errors.ts'
+import { limits } from '../../base/limits.ts'
 import { checkOptions } from '../../base/options.ts'
 import type { Value } from '../../base/value.ts'
 import { isPrivateUrl } from '../outgoing/address.ts'
 import { usualCallBounds, type CallBounds } from '../outgoing/caller.ts'
 import type {
   ActionBody,
+  ChatEndpoint,
+  DetectorAnswer,
+  DetectorBody,
   Endpoints,
   NoticeBody,
   ResolverAnswer,
   ResolverBody,
   NoticeTarget,
 } from './workflow-driver.ts'
+import type { ChatModelOptions } from './chat-model.ts'
 import type { Endpoint } from '../outgoing/endpoint.ts'
 
 export interface WebhookOptions {
@@ -49,7 +54,9 @@ export interface WorkflowOptions {
   /** The first target is notified first. The next one follows when the conflict is overdue. */
   readonly targets?: readonly TargetOptions[]
   /** Resolvers by the names that policies use. */
-  readonly resolvers?: Readonly<Record<string, Callee<ResolverBody, ResolverAnswer | undefined>>>
+  readonly resolvers?: Readonly<Record<string, Callee<ResolverBody, ResolverAnswer | undefined> | ChatModelOptions>>
+  /** Detectors by the names that `meaning` rules use. */
+  readonly detectors?: Readonly<Record<string, Callee<DetectorBody, DetectorAnswer> | ChatModelOptions>>
   /** By the names that decisions use. Their answers are kept as receipts. */
   readonly actions?: Readonly<Record<string, Callee<ActionBody, Value | undefined>>>
   /** The address of the console. Notices link to it. */
@@ -66,10 +73,11 @@ export function endpointsOf(options: WorkflowOptions): Endpoints {
   const {
     targets = [],
     resolvers = {},
+    detectors = {},
     actions = {},
     bounds = {},
     consoleUrl,
-  } = checkOptions(options, ['targets', 'resolvers', 'actions', 'bounds', 'consoleUrl'])
+  } = checkOptions(options, ['targets', 'resolvers', 'detectors', 'actions', 'bounds', 'consoleUrl'])
   if (consoleUrl !== undefined && !URL.canParse(consoleUrl)) throw wrong('consoleUrl is a URL')
   if (!Array.isArray(targets)) throw wrong('targets is an array')
   for (const [name, value] of Object.entries(
@@ -77,12 +85,24 @@ export function endpointsOf(options: WorkflowOptions): Endpoints {
   )) {
     if (!Number.isSafeInteger(value) || (value as number) < 1) throw wrong(`bounds.${name} is a whole number from 1`)
   }
-  const all = (given: object, what: string): ReadonlyMap<string, Endpoint> =>
-    new Map(Object.entries(given).map(([name, one]) => [name, endpointOf(one, `${what} ${name}`)]))
+  for (const name of Object.keys(detectors)) {
+    if (name !== '' && name.length <= limits.detectorNameLength) continue
+    throw wrong(`the name of detector "${name}" must have 1 to ${limits.detectorNameLength} characters`)
+  }
+  const all = <Parsed>(
+    given: object,
+    what: string,
+    parse: (callee: unknown, what: string) => Parsed,
+  ): Map<string, Parsed> =>
+    new Map(Object.entries(given).map(([name, callee]) => [name, parse(callee, `${what} ${name}`)]))
+  const resolverEndpoints = all(resolvers, 'resolver', modelOrEndpointOf)
+  const detectorEndpoints = all(detectors, 'detector', modelOrEndpointOf)
+  checkSharedLimits([...resolverEndpoints.values(), ...detectorEndpoints.values()])
   return {
     targets: (targets as readonly TargetOptions[]).map(targetOf),
-    resolvers: all(resolvers, 'resolver'),
-    actions: all(actions, 'action'),
+    resolvers: resolverEndpoints,
+    detectors: detectorEndpoints,
+    actions: all(actions, 'action', endpointOf),
     bounds,
     ...(consoleUrl !== undefined && { consoleUrl }),
   }
@@ -95,6 +115,36 @@ function targetOf(options: TargetOptions, at: number): NoticeTarget {
   if (!('tell' in rest)) return { name, endpoint: endpointOf(rest, name) }
   checkOptions(rest, ['tell'])
   return { name, endpoint: endpointOf(rest.tell, name) }
+}
+
+/** The errors quote neither the key nor the URL, which may contain a secret too. */
+function modelOrEndpointOf(given: unknown, what: string): Endpoint | ChatEndpoint {
+  if (typeof given !== 'object' || given === null || !('model' in given)) return endpointOf(given, what)
+  const options = checkOptions(given as ChatModelOptions, ['url', 'model', 'key', 'tokensPerDay'])
+  const { url, model, key, tokensPerDay } = options
+  if (typeof url !== 'string' || !URL.canParse(url) || !/^https?:$/.test(new URL(url).protocol)) {
+    throw wrong(`${what}: url must be an http or https URL`)
+  }
+  if (typeof model !== 'string' || model === '' || model.length > limits.ruleNameLength) {
+    throw wrong(`${what}: model must be a name of 1 to ${limits.ruleNameLength} characters`)
+  }
+  if (key !== undefined && (typeof key !== 'string' || !/^[!-~]+$/.test(key))) {
+    throw wrong(`${what}: key must consist of printable ASCII characters without spaces`)
+  }
+  if (!Number.isSafeInteger(tokensPerDay) || tokensPerDay < 1) {
+    throw wrong(`${what}: tokensPerDay must be a whole number from 1, not ${tokensPerDay}`)
+  }
+  return { kind: 'chat', ...options }
+}
+
+/** All detectors and resolvers that use a model spend from one budget. */
+function checkSharedLimits(endpoints: readonly (Endpoint | ChatEndpoint)[]): void {
+  const chats = endpoints.filter((endpoint) => endpoint.kind === 'chat')
+  for (const { model, tokensPerDay } of chats) {
+    const other = chats.find((chat) => chat.model === model && chat.tokensPerDay !== tokensPerDay)
+    if (other === undefined) continue
+    throw wrong(`model ${model} must have one tokensPerDay, not ${tokensPerDay} and ${other.tokensPerDay}`)
+  }
 }
 
 function endpointOf(given: unknown, what: string): Endpoint {

@@ -23,7 +23,7 @@ const { clash, open } = meetingOver({
 
 test('[M9] a decision on one node settles the conflict on all nodes', async () => {
   const [left, right, conflict] = await clash()
-  expect(conflict).toMatchObject({ kind: 'field', state: 'open', subject: ['t-1', 2, ['status']] })
+  expect(conflict).toMatchObject({ kind: 'field', state: 'open', subject: ['t-1', 2, []] })
   const there = await until(() => right.conflicts.get(conflict.id))
   expect(there.branches.map(({ agent }) => agent).sort()).toEqual(['agent-a', 'agent-b'])
   const [listed] = await Array.fromAsync(right.conflicts.list({ space: 's', rule: 'field' }))

@@ -35,12 +35,15 @@ import type { HistoryItem } from '../../crdt/handles/access.ts'
 import type { StoreSnapshot } from '../../store/store.ts'
 import { nextTurn } from '../storage/commits.ts'
 import { Receipt } from '../api/receipt.ts'
-import { checkName, checkSettings } from '../../crdt/handles/settings.ts'
+import { checkKey, checkName, checkSettings } from '../../crdt/handles/settings.ts'
 import type { SkeinNode } from '../node.ts'
 import { byDueTime, filterOf, wantedState, type ConflictOptions } from './conflict-filter.ts'
 import { ConflictTally } from './tally.ts'
 import { EventReader } from '../../base/waiting/event-reader.ts'
-import { listOf, object, text, whole, type ValueOf } from '../../base/schema.ts'
+import { raiseSchema, type RaiseArguments } from './raise-options.ts'
+import { raiseCase } from '../../conflicts/meaning/raise.ts'
+import { raised } from '../../conflicts/rules/meaning.ts'
+import { check, listOf, object, text, whole, type ValueOf } from '../../base/schema.ts'
 
 interface ConflictScan {
   readonly behind?: { readonly space: string; readonly id: string } | undefined
@@ -76,6 +79,8 @@ export interface ProposeOptions extends ResolveOptions {
   /** The proposer's confidence, from 0 to 1. */
   readonly confidence?: number
 }
+
+export interface RaiseOptions extends RaiseArguments, Pick<ConflictCall, 'agent' | 'durability'> {}
 
 /** A change of an entry that is involved in a conflict. */
 export interface ConflictHistoryItem extends HistoryItem {
@@ -141,7 +146,7 @@ export interface AuditOptions {
 
 /** The rules that raise conflicts in a space, and the workflow that settles them. */
 export interface SpaceRules extends WorkflowDeclaration {
-  /** 0 if there are no rules. */
+  /** 0 if no rules were declared, so that the default rules apply. */
   readonly version: number
   readonly rules: readonly RuleDeclaration[]
   /** Rules of a newer version, which this node does not evaluate. */
@@ -174,6 +179,7 @@ class ConflictWatch extends EventReader<ConflictEvent | ConflictGap> {
 }
 
 const callOptions = ['space', 'agent', 'reason', 'durability'] as const
+const raiseOptions = [...callOptions, 'keys', 'dots', 'severity'] as const
 /** The number of history items before the first branch, and in total. Guesses: one screen, and enough context. */
 const itemsBefore = 10
 const itemsAround = 50
@@ -272,6 +278,29 @@ export class NodeConflicts {
   }
 
   /**
+   * Reports a contradiction that no rule has found. The result of the receipt is the id of the conflict, which follows
+   * from the entries and their writes: reporting the same again, on any node, adds a reason to the same conflict. Such a
+   * conflict holds no entries, and only a policy that names the rule `raised` acts on it.
+   */
+  raise(options: RaiseOptions): Receipt<string> {
+    const { space: name, keys: named, dots, severity, ...settings } = checkOptions(options, raiseOptions)
+    check(raiseSchema, { space: name, keys: named, dots, severity, reason: settings.reason })
+    const keys = [...new Set(named.map(checkKey))].sort()
+    const [space] = this.#spaces(name) as [Space]
+    const node = this.#node
+    const { agent, durability } = this.#writer(settings)
+    const head = {
+      rule: raised.name,
+      kind: raised.name,
+      severity: severity ?? raised.severity,
+      decides: raised.decides,
+    }
+    const report = { ...head, keys, dots, agent, verdict: { reason: settings.reason } }
+    const cases = this.#conflicts.cases(node.replica.read(space))
+    return this.#receipt(space, raiseCase(node.replica, space, cases, report, node.now()), durability)
+  }
+
+  /**
    * Decides a conflict in one delta, for the revision that was read. Repeating the same decision has no effect. Throws
    * `conflict_changed` if the conflict has gained a branch since.
    */
@@ -344,18 +373,32 @@ export class NodeConflicts {
     write: (space: Space, agent: string, reason: string | undefined, nowMs: number) => Committed<unknown>,
   ): Receipt {
     const node = this.#node
-    const { agent = node.settings.agent, reason, durability } = checkSettings(settings)
+    const { agent, reason, durability } = this.#writer(settings)
+    const found = this.#spaces(space).find((each) => this.#conflicts.cases(node.replica.read(each)).read(checkId(id)))
+    if (found === undefined) throw new SkeinError('unknown_conflict', `there is no conflict ${id}`, { id })
+    return this.#receipt(found, { ...write(found, agent, reason, node.now()), result: undefined }, durability)
+  }
+
+  /** Validates who writes and how, and checks that the node takes writes. */
+  #writer(settings: Omit<ConflictCall, 'space'>): {
+    agent: string
+    reason: string | undefined
+    durability: Durability
+  } {
+    const node = this.#node
+    const { agent = node.settings.agent, reason, durability = node.settings.durability } = checkSettings(settings)
     if (isReservedAgent(agent)) {
       throw new SkeinError('invalid_key', `the agent name ${agent} is the system's own here`)
     }
-    const asked = durability ?? node.settings.durability
-    node.writable(asked)
-    const found = this.#spaces(space).find((each) => this.#conflicts.cases(node.replica.read(each)).read(checkId(id)))
-    if (found === undefined) throw new SkeinError('unknown_conflict', `there is no conflict ${id}`, { id })
-    const { dot, batch } = write(found, agent, reason, node.now())
-    if (dot === undefined) return new Receipt(node, undefined, undefined, dot, node.settled(found, asked))
-    node.wrote(batch, asked)
-    return new Receipt(node, undefined, found, dot, batch)
+    node.writable(durability)
+    return { agent, reason, durability }
+  }
+
+  #receipt<Result>(space: Space, { result, dot, batch }: Committed<Result>, durability: Durability): Receipt<Result> {
+    const node = this.#node
+    if (dot === undefined) return new Receipt(node, result, undefined, dot, node.settled(space, durability))
+    node.wrote(batch, durability)
+    return new Receipt(node, result, space, dot, batch)
   }
 
   /** Changes from this call on. The queue is bounded: a slow reader gets a gap event. */
@@ -480,10 +523,11 @@ export class NodeConflicts {
     return {
       ...(isObject(declared) && (declared['workflow'] as WorkflowDeclaration | undefined)),
       version,
-      rules: rules.map(({ name, kind, prefix, severity, safe, decides, settings }) => ({
+      rules: rules.map(({ name, kind, prefix, except, severity, safe, decides, settings }) => ({
         rule: kind.name,
         name,
         prefix,
+        ...(except.length > 0 && { except: [...except] }),
         severity,
         safe,
         decides,

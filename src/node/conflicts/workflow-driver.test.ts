@@ -89,7 +89,8 @@ test('[M24] three nodes call a webhook once, signed and with all evidence', asyn
       id,
       kind: 'field',
       duplicateRisk: 'none',
-      advice: 'Pick the right value, or write a merged one. Until then the newer one is shown.',
+      advice:
+        'Pick a side, which undoes the whole change of the others, or write a merged value. Until then the newer value is shown.',
       keys: ['t-1'],
       branches: [{ agent: 'agent-a' }, { agent: 'agent-b' }],
       differences: [{ key: 't-1' }],
@@ -359,6 +360,8 @@ function hostOf(site: Site, history: History): WorkflowHost {
     step: () => undefined,
     told: () => undefined,
     outside: () => undefined,
+    detect: () => undefined,
+    buildIndexes: () => undefined,
   }
 }
 

@@ -19,6 +19,9 @@ import type { StoredEntry } from '../../replica/entry.ts'
 import { jobKey, type Abilities, type ConflictJob } from '../../conflicts/decide/conflict-jobs.ts'
 import type { JobOutcome } from '../../conflicts/record/marks.ts'
 import { reasonIn } from '../../conflicts/decide/questions.ts'
+import type { CandidatePair } from '../../conflicts/meaning/candidates.ts'
+import type { Passage } from '../../conflicts/meaning/passages.ts'
+import type { ChatModelOptions } from './chat-model.ts'
 import type { Space } from '../../replica/space.ts'
 import { systemPrefix } from '../../replica/system-keys.ts'
 import type { ConflictHistoryItem, ConflictView } from './node-conflicts.ts'
@@ -32,25 +35,35 @@ export interface NoticeTarget {
   readonly endpoint: Endpoint
 }
 
+export interface ChatEndpoint extends ChatModelOptions {
+  readonly kind: 'chat'
+}
+
 export interface Endpoints {
   /** The first target is notified first. The next one follows if the conflict is not settled in time. */
   readonly targets: readonly NoticeTarget[]
-  readonly resolvers: ReadonlyMap<string, Endpoint>
+  readonly resolvers: ReadonlyMap<string, Endpoint | ChatEndpoint>
+  readonly detectors: ReadonlyMap<string, Endpoint | ChatEndpoint>
   readonly actions: ReadonlyMap<string, Endpoint>
   readonly bounds?: Partial<CallBounds>
   readonly consoleUrl?: string
   readonly storm?: NoticeBounds
 }
 
-export const noEndpoints: Endpoints = { targets: [], resolvers: new Map(), actions: new Map() }
+export const noEndpoints: Endpoints = { targets: [], resolvers: new Map(), detectors: new Map(), actions: new Map() }
 
-export function abilitiesOf({ targets, resolvers, actions }: Endpoints): Abilities {
-  return { targets: targets.length, resolvers: new Set(resolvers.keys()), actions: new Set(actions.keys()) }
+export function abilitiesOf({ targets, resolvers, detectors, actions }: Endpoints): Abilities {
+  return {
+    targets: targets.length,
+    resolvers: new Set(resolvers.keys()),
+    detectors: new Set(detectors.keys()),
+    actions: new Set(actions.keys()),
+  }
 }
 
 export interface JobReport {
-  readonly kind: 'notify' | 'ask' | 'run'
-  /** The name of the target, resolver or action. */
+  readonly kind: 'notify' | 'ask' | 'detect' | 'run'
+  /** The name of the target, resolver, detector or action. */
   readonly name: string
   readonly outcome: JobOutcome['kind'] | 'proposed'
   /** The number of conflicts that it covered. */
@@ -85,7 +98,25 @@ type BriefConflict = Pick<Conflict, 'space' | 'id' | 'says' | 'severity' | 'keys
 export interface ResolverBody {
   readonly event: 'resolve'
   readonly resolver: string
+  /** With the values that are too long for a stored case, if the entries or the log still have them. */
   readonly conflict: ConflictView
+  /** The passages of texts that the branches edited. */
+  readonly passages: readonly Passage[]
+}
+
+/** The request to a detector: do these two statements contradict each other? */
+export interface DetectorBody extends Pick<CandidatePair, 'sides' | 'merged'> {
+  readonly event: 'detect'
+  readonly detector: string
+  readonly space: string
+  readonly rule: string
+}
+
+export interface DetectorAnswer {
+  /** From 0 (compatible) to 1 (contradictory). */
+  readonly score: number
+  readonly model?: string
+  readonly reason?: string
 }
 
 export interface ResolverAnswer {
@@ -120,8 +151,12 @@ export interface WorkflowHost {
   /** Wakes the state machine when it has work to do. */
   step(): void
   told(report: JobReport): void
+  /** Runs the scans that the indexes of the space need. */
+  buildIndexes(space: Space): void
   /** The space has tasks for resolvers or actions. */
   outside(space: Space): void
+  /** The space has groups of entries that wait for a detector. */
+  detect(space: Space): void
 }
 
 /** Concurrent calls of each kind. A guess. */
@@ -156,6 +191,7 @@ export class WorkflowDriver {
   event(event: WorkflowEvent): void {
     if (event.kind === 'survey') void this.#survey(event.space)
     else if (event.kind === 'outside') this.#host.outside(event.space)
+    else if (event.kind === 'detect') this.#host.detect(event.space)
     else void this.#set(event.job, event.batch)
   }
 
@@ -169,8 +205,8 @@ export class WorkflowDriver {
   async #survey(space: Space): Promise<void> {
     const { conflicts, tally } = this.#host
     const found = tally.search(space.name)
+    this.#host.buildIndexes(space)
     try {
-      await this.count(space)
       const caseIn = (entry: StoredEntry): string | undefined => {
         space.entries.hasSystemRow(entry.key)
         const id = caseIdOf(entry.key)
@@ -199,14 +235,6 @@ export class WorkflowDriver {
     } catch (error) {
       // The node closes, or the space was deleted.
       if (!(error instanceof SkeinError)) throw error
-    }
-  }
-
-  /** Computes the totals for rules that limit a sum over several entries. */
-  async count(space: Space): Promise<void> {
-    for (const total of this.#host.conflicts.of(space).rules.uncounted) {
-      for await (const _ of this.#host.entries(space, total.rule.prefix, (entry) => total.countListed(entry))) continue
-      total.complete()
     }
   }
 

@@ -265,7 +265,7 @@ export class Fleet {
    * Resolves once everything that is here now is on the disks of the members, and everything they had is here. Writes
    * may continue meanwhile.
    */
-  async synced(spaces: readonly Space[], options: ReachOptions = {}): Promise<void> {
+  async synced(spaces: readonly Space[], options: ReachOptions = {}, among?: readonly SpaceHolder[]): Promise<void> {
     const { peers = 'all', timeoutMs = reachTimeoutMs, signal } = options
     const { machine, network } = this.#node
     const stages = spaces.map((space) => ({
@@ -290,7 +290,7 @@ export class Fleet {
       )
     }
     const behindIn = (stage: (typeof stages)[number]): string[] => {
-      const holders = this.#within(stage.space)
+      const holders = among ?? this.#within(stage.space)
       const late = holders.filter(({ node }) => !isInStep(stage, node))
       const enough = peers === 'all' || stage.space.deleted ? holders.length : peers
       if (holders.length - late.length >= enough) return []
@@ -448,6 +448,38 @@ export class Fleet {
   /** Each member that may hold the space, absent or not, has this dot on its disk. */
   hasEverywhere(space: Space, dot: Dot): boolean {
     return this.#lacking(space, [dot]).length === 0
+  }
+
+  /**
+   * Waits until every member that may hold the space has stored what this node has now, and this node has what they wrote before that.
+   * Unlike `synced`, it counts absent members of the roster, and returns at once if there is one. Returns the members that prevent it.
+   */
+  async barrier(space: Space, options: Pick<ReachOptions, 'timeoutMs' | 'signal'>): Promise<readonly string[]> {
+    const { timeoutMs = reachTimeoutMs, signal } = options
+    const { holders, membership, replica } = this.#node.machine
+    const members = [...new Set([...replica.cut.waitedFor(space.id), ...holders.of(space).map(({ node }) => node)])]
+    const present = this.#within(space).filter(
+      ({ node }) => members.includes(node) && membership.member(node)?.state === 'alive',
+    )
+    const absent = members.filter((member) => !present.some(({ node }) => node === member))
+    if (absent.length > 0 || members.length === 0) return absent
+    const dots = [...space.vector].map(([origin, seq]) => ({ origin, seq }))
+    const lacking = (): NodeId[] => members.filter((node) => !this.#has(space, node, dots))
+    const endMs = this.#node.now() + timeoutMs
+    // Only a report that follows the confirmation lists all that its sender wrote before it had the dots.
+    const isStored = (): boolean => lacking().length === 0
+    if (!isStored() && !(await this.#wait(isStored, timeoutMs, signal, () => this.#ask(space, dots)))) return lacking()
+    try {
+      await this.synced(
+        [space],
+        { timeoutMs: Math.max(0, endMs - this.#node.now()), ...(signal && { signal }) },
+        present,
+      )
+      return []
+    } catch (error) {
+      if (!(error instanceof SkeinError) || error.code !== 'not_reached') throw error
+      return error.details['nodes'] as readonly string[]
+    }
   }
 
   #lacking(space: Space, dots: readonly Dot[]): NodeId[] {

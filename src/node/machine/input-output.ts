@@ -112,6 +112,8 @@ export type MachineEvent =
   | { readonly kind: 'dropped'; readonly space: string; readonly dots: readonly Dot[] }
   /** Logs over their size limit were pruned although these members lack the deltas. They will catch up by comparing entries. */
   | { readonly kind: 'pruned'; readonly aboveCut: number; readonly blockers: readonly Blocker[] }
+  /** A deleted space was searched for concurrent writes, and its rows may be removed now. */
+  | { readonly kind: 'rescued'; readonly space: string }
   /** A conflict was recorded, gained a branch, or was settled. */
   | { readonly kind: 'conflict'; readonly event: ConflictEvent }
   | { readonly kind: 'workflow'; readonly event: WorkflowEvent }

@@ -28,7 +28,8 @@ import type { Input, MachineEvent, Output, MachineConfig } from './input-output.
 import { KeptDeltas } from './kept-deltas.ts'
 import { Links, type LinkId, type Peer } from './links.ts'
 import { BudgetRights } from './budget-rights.ts'
-import { SpaceNews } from './space-news.ts'
+import { Rescue, rescueScan } from './rescue.ts'
+import { SpaceNews, readableBy } from './space-news.ts'
 
 /** Interval of the periodic checks in `#checkRound`. */
 const checkEveryMs = 5_000
@@ -56,6 +57,7 @@ export class Machine {
   #out: Output[] = []
   readonly #kept = new KeptDeltas()
   readonly #expiry: Expiry
+  readonly #rescue: Rescue
   #lastMs = 0
   /** How far the machine's own time is ahead of the wall clock, after the wall clock was set back. */
   #aheadMs = 0
@@ -73,6 +75,7 @@ export class Machine {
     const holders = (space: Space): NodeId[] => this.holders.of(space).map((member) => member.node)
     this.replica = replica
     this.#expiry = new Expiry({ node, replica, holders })
+    this.#rescue = new Rescue(replica)
     this.news = new SpaceNews({
       replica,
       holds: (name) => config.holds(name),
@@ -141,10 +144,9 @@ export class Machine {
   /** When the machine wants its next timer input. */
   get wakeAt(): number {
     if (this.#isSilent) return Infinity
-    const { membership } = this
     const ours = Math.min(this.#checkAt, this.#links.wakeAt, this.conflicts.wakeAt, this.presence.wakeAt)
-    const steady = Math.min(ours, membership.wakeAt, this.#broadcast.wakeAt, this.#sync.wakeAt) - this.#aheadMs
-    return Math.min(steady, this.#expiry.wakeAt)
+    const next = Math.min(ours, this.membership.wakeAt, this.#broadcast.wakeAt, this.#sync.wakeAt, this.#rescue.wakeAt)
+    return Math.min(next - this.#aheadMs, this.#expiry.wakeAt)
   }
 
   /**
@@ -171,6 +173,7 @@ export class Machine {
     // Usually nothing is queued for a link that has drained, and there is nothing to settle.
     if (input.kind === 'drained' && !this.#drained(input.link, nowMs)) return none
     this.#take(input, nowMs)
+    if (this.conflicts.needsRepair) this.#guarded(() => this.conflicts.repair(this.#wall(nowMs)))
     return this.#settle(nowMs)
   }
 
@@ -185,6 +188,7 @@ export class Machine {
   }
 
   #take(input: Input, nowMs: number): void {
+    if ('scan' in input && input.scan === rescueScan) return void this.#out.push(...this.#rescue.page(input, nowMs))
     switch (input.kind) {
       case 'opened':
         return this.#links.opened(input.link, input.outgoing, nowMs, input.node)
@@ -289,6 +293,8 @@ export class Machine {
     if (this.replica.broken !== undefined) return this.#silence(this.replica.broken)
     this.#collect(nowMs)
     this.#due(nowMs)
+    const rescuing = this.#rescue.step(nowMs, this.#wall(nowMs))
+    this.#out.push(...rescuing)
     this.#announce(nowMs)
     if (this.#hasChanged) this.#sync.changed(nowMs)
     this.#hasChanged = false
@@ -387,7 +393,9 @@ export class Machine {
       case 'spaces':
         return this.#spaces(peer, frame, nowMs)
       case 'ended':
-        return this.news.end(from, frame, this.#wall(nowMs))
+        return this.news.end(peer, frame, this.#wall(nowMs))
+      case 'deletion':
+        return this.news.deleted(from, frame, this.#wall(nowMs))
       case 'ping':
       case 'ack':
       case 'ping-request':
@@ -476,7 +484,7 @@ export class Machine {
 
   /** Tells all peers when a space was added or removed. */
   #announce(nowMs: number): void {
-    const frames = this.news.step()
+    const frames = this.news.step(this.#wall(nowMs))
     if (frames.length === 0) return
     const now = new Set(this.replica.spaces.map(({ id }) => id))
     for (const id of now) {
@@ -491,7 +499,7 @@ export class Machine {
       this.#present({ kind: 'drop', space: id }, nowMs)
       this.#sync.drop(id)
     }
-    for (const peer of this.#links.peers) this.#links.sendAll(peer, frames)
+    for (const peer of this.#links.peers) this.#links.sendAll(peer, readableBy(peer, frames))
   }
 
   #spaces(peer: Peer, frame: Spaces, nowMs: number): void {
@@ -501,10 +509,9 @@ export class Machine {
     const hasNews = isFirst || held.size !== before.size || frame.spaces.some(({ id }) => !before.has(id))
     peer.spaces = held
     this.news.follow(peer, frame, isFirst, this.#wall(nowMs))
-    if (isFirst) {
-      this.#links.sendAll(peer, this.news.endedAmong(frame))
-      this.rights.met(held)
-    }
+    const ended = readableBy(peer, this.news.endedAmong(frame, isFirst))
+    if (ended.length > 0) this.#links.sendAll(peer, ended)
+    if (isFirst) this.rights.met(held)
     this.#announce(nowMs)
     const member = this.membership.member(peer.node)
     if (member !== undefined) {
@@ -549,7 +556,7 @@ export class Machine {
   #changed(change: ReplicaChange): void {
     this.#out = appended(this.#out, change)
     if (change.kind === 'renew') return
-    if (change.kind === 'ended') return this.news.ended(change.space.name, change.isOwn)
+    if (change.kind === 'ended') return this.news.ended(change.space, change.isOwn)
     const nowMs = Math.max(this.#lastMs, change.nowMs + this.#aheadMs)
     this.#hasChanged = true
     if (change.kind === 'merged') return this.conflicts.merged(change.space, change.nowMs)

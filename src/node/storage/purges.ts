@@ -7,7 +7,8 @@ import { SkeinError } from '../../base/errors.ts'
 import { decodeValue, encodeValue } from '../../base/msgpack.ts'
 import type { Dot } from '../../crdt/dot.ts'
 import { purgeKey, purgePrefix, purgeType, type Purge, type PurgeReading } from '../../replica/purge-record.ts'
-import { caseKey, queueKey } from '../../conflicts/keys.ts'
+import { caseKey, queueKey, rescuedPrefix } from '../../conflicts/keys.ts'
+import { hasRescued, hasWaiting, isDeletedSpace } from '../../conflicts/record/rescued.ts'
 import { mostTimerMs } from '../../base/waiting/safe-within.ts'
 import { beginPurge, purgeLog, purgesDone } from '../../replica/purge.ts'
 import type { Applied } from '../../replica/replica.ts'
@@ -67,7 +68,20 @@ export class Purges implements NodePart {
     node.writable()
     const others: string[] = []
     const concerned = node.conflicts.list({ space: space.name, state: 'all' })
-    for await (const { id, keys } of concerned) if (keys.includes(key)) others.push(caseKey(id), queueKey(id))
+    const rescues: string[] = []
+    for await (const conflict of concerned) {
+      const { id, keys } = conflict
+      if (isDeletedSpace(conflict) && hasRescued(space.entry(rescuedPrefix + id), key)) rescues.push(id)
+      else if (keys.includes(key)) others.push(caseKey(id), queueKey(id))
+    }
+    for (const id of rescues) {
+      // The case is the only way to the values of other entries that wait with this one.
+      if (hasWaiting(space.entry(rescuedPrefix + id))) {
+        const what = `conflict ${id} holds values of ${key} from a deleted space, and must be decided before the purge`
+        throw new SkeinError('entry_held', what, { key, conflict: id })
+      }
+      others.push(caseKey(id), queueKey(id), rescuedPrefix + id)
+    }
     const { batch } = beginPurge(node.replica, space, key, others, { nowMs: node.now(), agent, reason })
     node.wrote(batch, 'os')
     const record = purgeKey(key)

@@ -217,6 +217,15 @@ test('each invalid request gets its documented error code', async () => {
   expect(it.node.status().spaces.map(({ name }) => name)).toEqual(['s'])
 })
 
+test('[M32] a write that breaks an invariant is rejected, and the error names the other entry', async () => {
+  await using it = await served(await memory())
+  const space = it.node.space('s', defineSpace({ rules: [{ rule: 'unique', field: 'mail' }] }))
+  space.record('ada').set({ mail: 'a@b.c' })
+  const refused = await it.ask('POST', op('bob'), { body: { type: 'record', op: 'set', fields: { mail: 'a@b.c' } } })
+  check(refused, 'constraint_violation')
+  expect(refused).toMatchObject({ status: 409, body: { details: { rule: 'unique', key: 'bob', other: 'ada' } } })
+})
+
 test('[M12] a write to an entry that a conflict holds is refused', async () => {
   const rules = [{ rule: 'exclusive', field: 'status', values: [['done', 'cancelled']] }]
   await using it = await served(await memory())

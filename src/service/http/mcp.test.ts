@@ -4,6 +4,7 @@ import { request } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { Client, StreamableHTTPClientTransport } from '@modelcontextprotocol/client'
 import { afterEach, expect, test, vi } from 'vitest'
+import { defineSpace } from '../../node/api/define-space.ts'
 import { openNode } from '../../node/open/open.ts'
 import { clash } from '../../../test/node/conflicts/clash.test-kit.ts'
 import { TokenStore } from '../tokens.ts'
@@ -55,6 +56,32 @@ test.each([
     finished: true,
   })
   expect(await call(client, 'list_tasks', { task: 'review/1' })).toMatchObject({ attempts: [{ by: 'codex' }] })
+})
+
+test.each([
+  ['2025', {}],
+  ['2026', pinned],
+])('[M37] edits of a client of %s are based on what it has read', async (_, options) => {
+  const it = await node()
+  const docs = it.node.space('docs', defineSpace({ rules: [{ rule: 'text' }] })).as({ agent: 'bob' })
+  const client = await agent(it, { path: '/mcp?tools=docs', options })
+  const other = await agent(it, { path: '/mcp?tools=docs', options, headers: { 'skein-agent': 'other' } })
+  const keys = ['by-tool', 'by-resource', 'read-again', 'unread']
+  for (const key of keys) docs.text(key).insert(0, 'Intro. Deploy on Friday. Outro.')
+  for (const key of ['by-tool', 'read-again']) await call(client, 'read_document', { key })
+  await client.readResource({ uri: 'skein://entries/docs/by-resource' })
+  for (const key of keys) docs.text(key).replace('Friday', 'Monday')
+  await call(client, 'read_document', { key: 'read-again' })
+  for (const key of keys) {
+    // Neither another agent's read nor an own edit elsewhere shows this agent what Bob wrote.
+    await call(other, 'read_document', { key })
+    await call(client, 'edit_document', { key, find: 'Intro', replace: 'Summary' })
+    expect(docs.text(key).get().conflicts).toBeUndefined()
+    expect(await call(client, 'edit_document', { key, find: 'on Mon', replace: 'by Sun' })).toEqual({ edited: true })
+  }
+  await vi.waitFor(() => {
+    expect(keys.filter((key) => docs.text(key).get().conflicts?.length === 1)).toEqual(['by-tool', 'by-resource'])
+  }, 15_000)
 })
 
 /** Clients complain of servers that forget them: after an idle night, or a restart. */
@@ -230,6 +257,19 @@ test('an agent looks into a conflict and proposes a decision, and one that may d
   expect(await call(client, 'list_conflicts', {})).toEqual({ conflicts: [] })
   const { messages } = await client.getPrompt({ name: 'settle_conflict', arguments: { id } })
   expect(JSON.stringify(messages)).toContain('both are true')
+})
+
+test('[M40] an agent raises a conflict about entries that contradict each other', async () => {
+  const node = await openNode({ memory: true, agent: 'ada' })
+  const it = await served(node)
+  open.push(it)
+  node.space('fleet').register('deploy').set('Deploy on Friday.')
+  node.space('fleet').register('freeze').set('Freeze all deploys this week.')
+  const client = await agent(it, { path: '/mcp?tools=decide' })
+  const report = { keys: ['deploy', 'freeze'], reason: 'Friday is within the freeze' }
+  expect(await call(client, 'raise_conflict', report)).toMatchObject({
+    conflict: { rule: 'raised', keys: report.keys, verdicts: [{ agent: 'codex', reason: report.reason }] },
+  })
 })
 
 test('an agent picks a branch by the dot that it was shown', async () => {

@@ -6,6 +6,7 @@ import type { FastifyRequest } from 'fastify'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import type { McpHandler, McpRequest } from '../mcp/handler.ts'
+import { ReadVersions } from '../mcp/read-versions.ts'
 import type { mcpServer } from '../mcp/server.ts'
 import { authorize, type Caller } from '../access-rights.ts'
 import { carryOut } from '../operation.ts'
@@ -30,6 +31,7 @@ export class McpRoute {
   readonly #service: Service
   readonly #streams: Places
   readonly #make: typeof mcpServer | undefined
+  readonly #versions = new ReadVersions()
   #handler: Promise<McpHandler> | undefined = undefined
 
   /** `make` puts a server together: that of Skein, unless a test has its own. */
@@ -69,6 +71,7 @@ export class McpRoute {
       sets: toolSetsIn((query as { readonly tools?: string }).tools),
       space: (query as { readonly space?: string }).space,
       agentOf: (client = program) => (caller.agent === undefined ? (agent ?? client) : undefined),
+      reads: { versions: this.#versions, caller: caller.id },
       ...this.#operations(() => caller, call.recheck),
     })
   }
@@ -96,6 +99,7 @@ export class McpRoute {
       sets,
       space,
       agentOf: (client = 'mcp') => agent ?? (caller.agent === undefined ? `${client}-${suffix}` : undefined),
+      reads: { versions: this.#versions, caller: caller.id, session: suffix },
       ...this.#operations(
         () => admit(1),
         () => admit(0),

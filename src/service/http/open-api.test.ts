@@ -62,6 +62,10 @@ const examples: Readonly<Record<string, { readonly path: string; readonly asking
     path: '/v1/conflicts/{id}/resolve',
     asking: { body: { revision: '{revision}', choice: { kind: 'write', value: 'doing' }, reason: 'both' } },
   },
+  'POST /v1/conflicts': {
+    path: '/v1/conflicts',
+    asking: { body: { space: 's', keys: ['t-1'], reason: 'out of date' } },
+  },
   'POST /v1/conflicts/{id}/ack': { path: '/v1/conflicts/{id2}/ack' },
   'POST /v1/conflicts/{id}/assign': { path: '/v1/conflicts/{id2}/assign', asking: { body: { to: null } } },
   'POST /v1/conflicts/{id}/snooze': { path: '/v1/conflicts/{id2}/snooze', asking: { body: { forMs: 1000 } } },
@@ -170,6 +174,7 @@ const examples: Readonly<Record<string, { readonly path: string; readonly asking
   'GET /v1/peers': { path: '/v1/peers' },
   'POST /v1/sync': { path: '/v1/sync' },
   'GET /v1/verify': { path: '/v1/verify' },
+  'GET /v1/barrier': { path: '/v1/barrier?space=s' },
   'GET /v1/visibility': { path: '/v1/visibility?space=s&token=&wait=peers:0' },
   'GET /v1/roster': { path: '/v1/roster' },
   'PUT /v1/roster/{node}': { path: '/v1/roster/00000000000000bb' },

@@ -1,7 +1,8 @@
 /** Tools for agents that settle conflicts. The node checks that they may. */
 import { SkeinError } from '../../base/errors.ts'
-import { anything, number, object, oneOf, text, type SchemaFields } from '../../base/schema.ts'
+import { anything, listOf, number, object, oneOf, text, type SchemaFields } from '../../base/schema.ts'
 import { decisionKinds, dot } from '../../conflicts/record/choice.ts'
+import { severities } from '../../conflicts/rules/rule.ts'
 import type { OperationTool } from './tool.ts'
 
 const conflict = { ...text, description: 'Its id' }
@@ -31,6 +32,13 @@ export const decideTools: readonly OperationTool[] = [
     says: 'Show a conflict with both sides, the values before, and proposals.',
     fields: { conflict },
     usual,
+  },
+  {
+    name: 'raise_conflict',
+    operation: 'raise',
+    does: 'add',
+    says: 'Report entries that contradict each other. It changes no entry.',
+    fields: { keys: listOf(text), reason: text, 'severity?': oneOf(severities), 'dots?': listOf(dot) },
   },
   {
     name: 'propose_decision',

@@ -2,6 +2,7 @@
 import { expect, test } from 'vitest'
 import { limits } from '../../base/limits.ts'
 import { McpHandler } from './handler.ts'
+import { ReadVersions } from './read-versions.ts'
 
 test('the oldest session makes room for a new one, and its client is still served', async () => {
   const closing = new AbortController()
@@ -16,6 +17,7 @@ test('the oldest session makes room for a new one, and its client is still serve
       request: new Request('http://localhost/mcp', { method, headers }),
       body,
       caller: 'local',
+      reads: { versions: new ReadVersions(), caller: 'local' },
       sets: ['work'],
       ask: async () => ({}),
       agentOf: () => 'codex',

@@ -57,12 +57,13 @@ export class McpHandler {
 
   async #begin({ request, body, caller, watch, ...options }: McpRequest): Promise<Response> {
     const tasks = new HeldTasks(options.ask)
-    const server = this.#make({ ...options, ask: tasks.ask })
+    const session = randomUUID()
+    const server = this.#make({ ...options, ask: tasks.ask, reads: { ...options.reads, session } })
     const end = (): void => void server.close()
     const held = this.#shares.hold(caller, end)
     if (this.#shares.size > limits.mcpSessions) this.#shares.oldestOfLargest()?.item()
     const transport = new WebStandardStreamableHTTPServerTransport({
-      sessionIdGenerator: randomUUID,
+      sessionIdGenerator: () => session,
       onsessioninitialized: (id) => void this.#sessions.set(id, { caller, transport, held: tasks }),
     })
     const subscriptions = new Subscriptions(watch, (uri) => void server.server.sendResourceUpdated({ uri }))

@@ -2,7 +2,7 @@
  * Entries and conflicts as resources of MCP: `skein://entries/SPACE/KEY` and `skein://conflicts/ID`. Clients can subscribe to them, and get a
  * notice for changes of any node.
  */
-import type { McpServer, Transport } from '@modelcontextprotocol/server'
+import type { McpServer, ServerContext, Transport } from '@modelcontextprotocol/server'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { ResourceTemplate } from './library.ts'
@@ -32,20 +32,16 @@ function resourceOf(uri: string): Resource {
 
 export function addResources(
   server: McpServer,
-  ask: (operation: string, args: ToolInput, signal: AbortSignal) => Promise<unknown>,
+  ask: (operation: string, args: ToolInput, request: ServerContext['mcpReq']) => Promise<unknown>,
 ): void {
   // The subscriptions themselves are in `Subscriptions` and `handler.ts`: they outlive a request.
   server.server.setRequestHandler('resources/subscribe', () => ({}))
   server.server.setRequestHandler('resources/unsubscribe', () => ({}))
   for (const [name, [template, description]] of Object.entries(kinds)) {
     const about = { description, mimeType: 'application/json' }
-    const read = async (
-      { href: uri }: URL,
-      _: unknown,
-      { mcpReq }: { readonly mcpReq: { readonly signal: AbortSignal } },
-    ) => {
+    const read = async ({ href: uri }: URL, _: unknown, { mcpReq }: ServerContext) => {
       const resource = resourceOf(uri)
-      const value = await ask(resource.space === undefined ? 'conflict' : 'get', resource, mcpReq.signal)
+      const value = await ask(resource.space === undefined ? 'conflict' : 'get', resource, mcpReq)
       return { contents: [{ uri, mimeType: about.mimeType, text: JSON.stringify(value) }] }
     }
     server.registerResource(name, new ResourceTemplate(template, { list: undefined }), about, read)

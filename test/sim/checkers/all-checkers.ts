@@ -8,6 +8,7 @@ import type { Checker, Scene } from '../../../packages/testing/sim/checker.ts'
 import { clocks } from './clocks.ts'
 import { disks } from './disks.ts'
 import { conflictsOnRecord } from './conflicts-on-record.ts'
+import { laterWrites } from './later-writes.ts'
 import { claimsOfDisk } from './claims-of-disk.ts'
 import { equalVectors } from './equal-vectors.ts'
 import { expiry } from './expiry.ts'
@@ -31,6 +32,7 @@ export const allCheckers: readonly ((scene: Scene) => Checker)[] = [
   claimsOfDisk,
   clocks,
   conflictsOnRecord,
+  laterWrites,
   notifications,
   presence,
 ]

@@ -4,17 +4,20 @@
  * no decision knew, or two contradictory decisions. The check compares all deltas in pairs, using what their writers
  * had seen.
  *
+ * Invariants are judged from the final state: every violation has an open case, or a decision accepted it.
+ *
  * Also, no program writes to the entries of an open case that holds them, on a node that knows the case.
  */
 import { decodeDelta, type Delta } from '../../../src/crdt/delta.ts'
 import { covers, type OriginId, type ReadonlyVector } from '../../../src/crdt/dot.ts'
 import { dotName } from '../../../src/conflicts/dots.ts'
 import { threadId } from '../../../src/conflicts/record/thread.ts'
-import { caseIdOf, casePrefix } from '../../../src/conflicts/keys.ts'
+import { isObject } from '../../../src/base/value.ts'
+import { caseIdOf, casePrefix, evidenceAgent } from '../../../src/conflicts/keys.ts'
 import type { Branch, Case } from '../../../src/conflicts/record/case.ts'
-import { Edits } from '../../../src/conflicts/rules/edits.ts'
+import { Edits, isField } from '../../../src/conflicts/rules/edits.ts'
 import type { ConflictRule, Rival, Touch, Values } from '../../../src/conflicts/rules/rule.ts'
-import { bound } from '../../../src/conflicts/rules/bound.ts'
+import { record } from '../../../src/crdt/types/record.ts'
 import { functionOf, type CustomFunctions } from '../../../src/conflicts/rules/custom.ts'
 import type { Conflicts } from '../../../src/conflicts/conflicts.ts'
 import type { Space } from '../../../src/replica/space.ts'
@@ -113,15 +116,16 @@ export function conflictsOnRecord(scene: Scene): Checker {
         const conflicts = host?.current?.machine.conflicts
         if (host === undefined || space === undefined || conflicts === undefined) continue
         look(scene, host, space, conflicts, factsOf(space))
+        checkInvariants(scene, host, space, conflicts)
       }
     },
   }
 }
 
-/** Other rules depend on readings, overwrites or sums, which two deltas alone do not show. */
+/** Other rules depend on readings or on the state, which two deltas alone do not show. */
 function goesByPairs(rule: ConflictRule): boolean {
   const { kind } = rule
-  return kind.readings === undefined && kind.overwrites?.(rule) !== true && kind !== bound
+  return kind.readings === undefined && kind.invariant === undefined
 }
 
 function isUsers({ writes, clears }: Delta): boolean {
@@ -143,12 +147,41 @@ export function casesOf({ disk, current }: Host, space: Space): readonly Case[] 
 
 /** Reads every case directly, because the node's own record of held entries is what is being checked. */
 function lookHeld(scene: Scene, host: Host, space: Space, { writes, clears }: Delta): void {
+  const conflicts = host.current?.machine.conflicts?.of(space)
+  // A receipt is accepted despite a hold, and so is a write that ends the violation of an invariant.
+  const isReceipt = ({ kind, settings }: ConflictRule): boolean =>
+    kind.name === 'effect' && writes.some(({ path }) => isField(path, settings['receipt'] as string))
+  if (conflicts?.rules.set.rules.some(isReceipt) === true) return
   for (const known of casesOf(host, space)) {
     if (known.safe !== 'hold' || known.state !== 'open') continue
+    if (conflicts?.invariants.endedBecause(known) !== undefined) continue
     const held = known.branches.flatMap(({ parts }) => parts.map((part) => part.key))
     const wrote = [...writes, ...clears].find((each) => held.includes(each.key))
     if (wrote !== undefined)
       scene.violate('held', `node ${host.index} writes ${wrote.key}, held by ${known.id.slice(0, 8)}`)
+  }
+}
+
+/** Has its own notion of the workload's invariants: a record must not have both `a` and `b`, and `c` is unique. */
+function checkInvariants(scene: Scene, host: Host, space: Space, conflicts: Conflicts): void {
+  if (!conflicts.of(space).rules.set.rules.some(({ name }) => name === 'unique c')) return
+  const keys = host.disk.list(spaceRange(table.entry, space.number)).map(([rowKey]) => entryKeyOf(rowKey))
+  const records = keys
+    .filter((key) => key.startsWith('record/'))
+    .map((key) => ({ key, fields: record.read(space.entry(key).cells(record.id)).value }))
+  const values = records.flatMap(({ fields: { c } }) => (c === undefined || c === null || isObject(c) ? [] : [c]))
+  const threads = values.map((value) => threadId('unique c', [value]))
+  const violated = new Set([
+    ...records.filter(({ fields }) => 'a' in fields && 'b' in fields).map(({ key }) => threadId('schema', [key])),
+    ...threads.filter((thread, at) => threads.indexOf(thread) !== at),
+  ])
+  const cases = casesOf(host, space).filter(({ kind }) => kind === 'schema' || kind === 'unique')
+  const wrong = (what: string): void => scene.violate('conflicts', `node ${host.index}, ${space.name}: ${what}`)
+  for (const thread of violated) {
+    scene.count('conflict: an invariant is violated at the end')
+    const isReported = ({ rule, subject, state, decisions }: Case): boolean =>
+      threadId(rule, subject) === thread && (state === 'open' || decisions.some(({ agent }) => agent !== evidenceAgent))
+    if (!cases.some(isReported)) wrong(`the violation ${thread.slice(0, 8)} is on no record`)
   }
 }
 

@@ -1,0 +1,16 @@
+/** Runs the scans of secondary indexes at once, where a real node runs them in the background. */
+import { compareUtf8 } from '../../../src/base/bytes.ts'
+import type { Row, RowRange } from '../../../src/base/rows.ts'
+import { entryKeyOf, spaceRange, table } from '../../../src/replica/row-keys.ts'
+import type { Space } from '../../../src/replica/space.ts'
+
+/** `list` returns stored rows. Those of dropped indexes are left, because nothing reads them. */
+export function buildIndexes(space: Space, list: (range: RowRange) => readonly Row[]): void {
+  for (let scan = space.indexes.nextScan(); scan !== undefined && !space.deleted; scan = space.indexes.nextScan()) {
+    const { prefix, after } = scan
+    const stored = list(spaceRange(table.entry, space.number)).map(([rowKey]) => entryKeyOf(rowKey))
+    const keys = [...new Set([...stored, ...space.entries.unstored(prefix)])].sort(compareUtf8)
+    for (const key of keys) if (key.startsWith(prefix) && compareUtf8(key, after) > 0) scan.visit(key)
+    scan.finish()
+  }
+}

@@ -1,0 +1,59 @@
+/** The write setting `basedOn`, as the node and its clients validate it. crdt/basis.ts applies it. */
+import { SkeinError } from './errors.ts'
+import { limits } from './limits.ts'
+
+/** A version, if the write is to a single entry, or else the versions by key. */
+export type BasedOn = string | Readonly<Record<string, string>>
+
+/** The digest of an entry that does not exist. */
+export const emptyDigest: string = '0'.repeat(14)
+const digestPattern = /^[0-9a-z]{14}$/
+/** As in crdt/version.ts, but every sequence that it matches is a safe integer. */
+const dotPattern = /^[0-9a-f]{32}-[1-9a-z][0-9a-z]{0,9}$/
+/** Characters of one dot in a version, with its separator. */
+const maxDotLength = 45
+
+/** Splits the version of a read, which may be in the quotes of an ETag. Throws `invalid_token` for anything else. */
+export function splitBasedOn(version: unknown): { readonly dots: string; readonly digest: string } {
+  if (typeof version !== 'string' || version.length > maxDotLength * limits.frameOrigins) throw invalidVersion(version)
+  const text = /^(?:W\/)?"(.*)"$/.exec(version)?.[1] ?? version
+  if (text === '') return { dots: '', digest: emptyDigest }
+  const [dots = '', digest, rest] = text.split('~', 3)
+  const parts = dots === '' ? [] : dots.split('_')
+  const origins = new Set(parts.map((dot) => dot.slice(0, dot.indexOf('-'))))
+  if (origins.size < parts.length || !parts.every((dot) => dotPattern.test(dot))) throw invalidVersion(version)
+  if (digest === undefined) throw invalidVersion(version, 'it names a write, not a state of the entry')
+  if (rest !== undefined || !digestPattern.test(digest)) throw invalidVersion(version)
+  if (dots === '' && digest !== emptyDigest) {
+    throw invalidVersion(version, 'it is a shortened ETag; use `version` from the body of the response')
+  }
+  return { dots, digest }
+}
+
+function invalidVersion(version: unknown, reason?: string): SkeinError {
+  const shown = typeof version === 'string' ? JSON.stringify(version.slice(0, 100)) : typeof version
+  const message = `basedOn must be the version of a read, not ${shown}${reason === undefined ? '' : `: ${reason}`}`
+  return new SkeinError('invalid_token', message, { argument: 'basedOn' })
+}
+
+/** Validates the setting, and returns a copy that the caller cannot change. */
+export function checkBasedOn(basedOn: unknown): BasedOn {
+  if (Object.prototype.toString.call(basedOn) !== '[object Object]') {
+    splitBasedOn(basedOn)
+    return basedOn as string
+  }
+  const versions = Object.entries(basedOn as Readonly<Record<string, string>>)
+  for (const [, version] of versions) splitBasedOn(version)
+  return Object.fromEntries(versions)
+}
+
+export function versionFor(basedOn: BasedOn, key: string): string | undefined {
+  if (typeof basedOn === 'string') return basedOn
+  return Object.hasOwn(basedOn, key) ? basedOn[key] : undefined
+}
+
+/** The error for a single version in a transaction that writes several entries. */
+export function ambiguousBasedOn(first: string, second: string): SkeinError {
+  const message = `basedOn must map keys to versions, because the transaction writes both ${first} and ${second}`
+  return new SkeinError('invalid_argument', message, { argument: 'basedOn' })
+}

@@ -1,0 +1,407 @@
+/** A decision never hides a later write, and a pick yields the state that one side wrote. */
+import { describe, expect, test } from 'vitest'
+import { prng, type Prng } from '../base/prng.ts'
+import { cellKey } from '../crdt/change.ts'
+import type { Sibling, Siblings } from '../crdt/merge-cell.ts'
+import { counter } from '../crdt/types/counter.ts'
+import { record } from '../crdt/types/record.ts'
+import { register } from '../crdt/types/register.ts'
+import { text } from '../crdt/types/text.ts'
+import type { Conflict } from './decide/evidence.ts'
+import type { PolicyDeclaration } from './decide/policy.ts'
+import type { Choice } from './record/choice.ts'
+import { defaultRules, type RuleDeclaration } from './rule-set.ts'
+import { History, begin, remove, set, type Site, type Work } from '../../test/conflicts/conflicts.test-kit.ts'
+import { storyOf } from '../../test/conflicts/conflicts.test-model.ts'
+import { hiddenWrites } from '../../test/conflicts/later-writes.test-model.ts'
+
+const field: RuleDeclaration = { rule: 'field' }
+
+/** Two sites write concurrently, and all three know the case. */
+function conflictOf(rule: RuleDeclaration, first: Work, second: Work, before?: Work): ReturnType<typeof begin> {
+  const [history, left, right, third] = begin({ rule, ...(before && { before }) })
+  first(left)
+  second(right)
+  history.heal()
+  return [history, left, right, third]
+}
+
+const ibans = (): ReturnType<typeof begin> =>
+  conflictOf(field, set('k', { iban: 'old-1' }), set('k', { iban: 'old-2' }))
+
+function pick(site: Site, side: number): void {
+  const [{ id, branches }] = site.open() as [Conflict]
+  site.settle(id, { kind: 'pick', branch: (branches[side] as Conflict['branches'][number]).dot })
+}
+
+function decide(site: Site, choice: Choice): void {
+  site.settle((site.open()[0] as Conflict).id, choice)
+}
+
+function expectEverywhere(history: History, value: unknown): void {
+  expect(history.sites.map((site) => site.read('k', record))).toEqual(history.sites.map(() => value))
+}
+
+const laterWrites: readonly (readonly [string, Work, object])[] = [
+  ['correction', set('k', { iban: 'right' }), { iban: 'right' }],
+  ['deletion', remove('k'), {}],
+  ['removal of the field', (site) => void site.write('k', record, 'unset', { paths: ['iban'] }), {}],
+]
+
+describe.each(laterWrites)('a later %s', (_, write, expected) => {
+  test('[M16] closes the case, and invalidates the earlier revision', () => {
+    const [history, left, right] = ibans()
+    const [{ id, revision, branches }] = right.open() as [Conflict]
+    write(left)
+    history.exchange()
+    const stale = { choice: { kind: 'pick', branch: branches[0]?.dot }, revision, agent: 'pat', reason: '' } as const
+    expect(() => right.conflicts.cases(right.space).resolve(id, stale as never, history.nowMs)).toThrow(
+      /is at revision/,
+    )
+    history.heal()
+    expect(right.all()).toMatchObject([{ stage: 'dismissed', decisions: [{ agent: 'policy:evidence' }] }])
+    expectEverywhere(history, expected)
+  })
+
+  test('[M16] is left alone by a pick on the present revision', () => {
+    const [history, left] = ibans()
+    write(left)
+    pick(left, 0)
+    history.heal()
+    expectEverywhere(history, expected)
+  })
+
+  test.each([
+    ['a pick', (site: Site) => pick(site, 0)],
+    ['a written value', (site: Site) => decide(site, { kind: 'write', value: 'decided' })],
+  ])('[M16] wins over %s that is concurrent and newer, on each site at once', (_, decision) => {
+    const [history, left, right, third] = ibans()
+    write(left)
+    decision(right)
+    third.takeAll(right)
+    third.takeAll(left)
+    left.takeAll(right)
+    for (const site of [left, third]) expect(site.read('k', record)).toEqual(expected)
+    history.heal()
+    expectEverywhere(history, expected)
+  })
+})
+
+test('[M16] a later write wins over a concurrent decision when they meet in a snapshot', () => {
+  const [history, left, right] = ibans()
+  set('k', { iban: 'right' })(left)
+  decide(right, { kind: 'write', value: 'decided' })
+  left.merge(right)
+  expect(left.read('k', record)).toEqual({ iban: 'right' })
+  history.heal()
+  expectEverywhere(history, { iban: 'right' })
+})
+
+test('[M16] picking a live value removes the losers and writes nothing', () => {
+  const [history, left] = ibans()
+  pick(left, 0)
+  const writes = history.written.at(-1)?.delta.writes.filter(({ key }) => key === 'k')
+  expect(writes).toMatchObject([{ value: undefined }])
+  history.heal()
+  expectEverywhere(history, { iban: 'old-1' })
+})
+
+test('[M16] picking a value that has expired does not bring it back', () => {
+  const expiring: Work = (site) =>
+    void site.change('ada', (change) => {
+      change.run(site.space.entry('k'), record, record.operations['set'] as never, { fields: { iban: 'brief' } }, 500)
+    })
+  const [history, left] = conflictOf(field, expiring, set('k', { iban: 'lasting' }))
+  history.nowMs += 600
+  const [[path, [sibling]]] = [...left.space.entry('k').cells(record.id).all()] as [[string, Siblings]]
+  left.change('ada', (change) => change.expire(left.space.entry('k'), cellKey(record.id, path), sibling as Sibling))
+  pick(left, 0)
+  history.heal()
+  expectEverywhere(history, {})
+})
+
+test('[M16] a policy does not pick a value that its own side has deleted', () => {
+  const history = new History(2)
+  const [left, right] = history.sites as [Site, Site]
+  left.declare([field], 1, { policies: [{ name: 'newest', settle: 'keep-last' }] })
+  history.heal()
+  set('k', { iban: 'old-1' })(left)
+  set('k', { iban: 'old-2' })(right)
+  remove('k')(right)
+  history.pass(10)
+  expect(left.open()).toEqual([])
+  expectEverywhere(history, { iban: 'old-1' })
+})
+
+test('[M16] a case about an effect stays open after its receipts were deleted, and a pick restores nothing', () => {
+  const rule = { rule: 'effect', receipt: 'receipt', safe: 'keep-both' } as const
+  const [history, left] = conflictOf(rule, set('k', { receipt: 're_1' }), set('k', { receipt: 're_2' }))
+  remove('k')(left)
+  history.pass(10)
+  expect(left.open()).toHaveLength(1)
+  pick(left, 0)
+  history.heal()
+  expectEverywhere(history, {})
+})
+
+test('[M16] an automatic closing gives way to a concurrent decision', () => {
+  const [history, left, right, third] = ibans()
+  set('k', { iban: 'right' })(left)
+  for (let seconds = 0; seconds < 10; seconds++, history.nowMs += 1_000) left.due()
+  expect(left.open()).toEqual([])
+  const [{ id }] = right.open() as [Conflict]
+  right.settle(id, { kind: 'keep-both' })
+  history.heal()
+  expect(third.all()).toMatchObject([{ stage: 'resolved', contradictory: false }])
+})
+
+test.each(['deltas', 'a snapshot'])('[M16] picks of different sides that meet by %s lose neither value', (way) => {
+  const [first, second] = ['a'.repeat(9_000), 'b'.repeat(9_001)]
+  const [history, left, right] = conflictOf(field, set('k', { text: first }), set('k', { text: second }))
+  pick(left, 0)
+  pick(right, 1)
+  if (way === 'deltas') {
+    const before = new Map(left.space.vector)
+    left.takeAll(right)
+    for (const [origin, seq] of before) right.takeFrom(left, origin, seq - (right.space.vector.get(origin) ?? 0))
+    expect(right.read('k', record)).toEqual({ text: second })
+  } else left.merge(right)
+  expect(left.read('k', record)).toEqual({ text: first })
+  history.heal()
+  expect(left.open()).toMatchObject([{ contradictory: true }])
+  pick(left, 0)
+  history.heal()
+  expect(left.open()).toEqual([])
+  expectEverywhere(history, { text: first })
+})
+
+describe('[M17] a pick yields the state that one side wrote', () => {
+  const rules: readonly RuleDeclaration[] = [
+    field,
+    { rule: 'field', fields: ['status'] },
+    { rule: 'exclusive', field: 'status', values: [['done', 'cancelled']] },
+    { rule: 'transition', field: 'status', steps: { open: ['done', 'cancelled'] } },
+    { rule: 'effect', receipt: 'status' },
+  ]
+  const before = set('k', { owner: 'ada', tag: 'x' })
+  const done = set('k', { status: 'done', amount: 10 })
+  const cancelled: Work = (site) =>
+    void site.transact('cyd', [
+      ['k', record, 'set', { fields: { status: 'cancelled', amount: 99, cause: 'no stock', owner: 'cyd' } }],
+      ['k', record, 'unset', { paths: ['tag'] }],
+    ])
+
+  test.each(rules)('under %j', (rule) => {
+    const states = [
+      { status: 'done', amount: 10, owner: 'ada', tag: 'x' },
+      { status: 'cancelled', amount: 99, cause: 'no stock', owner: 'cyd' },
+    ]
+    for (const [side, state] of states.entries()) {
+      const [history, left] = conflictOf(rule, done, cancelled, before)
+      expect(left.open()).toMatchObject([{ takesPick: true, takesValue: false }])
+      pick(left, side)
+      history.heal()
+      expectEverywhere(history, state)
+      expect(left.open()).toEqual([])
+    }
+  })
+
+  test('and keeps what its own side wrote earlier, and changes that are in no conflict', () => {
+    const steps: Work = (site) => {
+      set('k', { status: 'doing', owner: 'ada' })(site)
+      set('k', { status: 'done' })(site)
+    }
+    const other: Work = (site) => {
+      set('k', { note: 'unrelated' })(site)
+      set('k', { status: 'cancelled' })(site)
+    }
+    const [history, left] = conflictOf(field, steps, other)
+    pick(left, 1)
+    history.heal()
+    expectEverywhere(history, { status: 'done', owner: 'ada', note: 'unrelated' })
+  })
+
+  test('also if the case has no room for the values that are live', () => {
+    const many =
+      (name: string): Work =>
+      (site) => {
+        for (let at = 1; at <= 100; at++) set('k', { by: `${name} ${at}` })(site)
+      }
+    const [history, left] = conflictOf(field, many('left'), many('right'))
+    const [{ id, more, branches }] = left.open() as [Conflict]
+    const last = branches.find(({ did }) => did[0]?.value === 'left 100')
+    expect(more).toBe(true)
+    left.settle(id, { kind: 'pick', branch: last?.dot as never })
+    history.heal()
+    expectEverywhere(history, { by: 'left 100' })
+  })
+})
+
+describe('under the default rules', () => {
+  function fleet(before?: Work): readonly [History, Site, Site, Site] {
+    const history = new History(3)
+    const [left, right, third] = history.sites as [Site, Site, Site]
+    third.declare(defaultRules, 1)
+    before?.(third)
+    history.heal()
+    return [history, left, right, third]
+  }
+
+  function pickWhere(site: Site, rule: string, matches: (act: Conflict['branches'][0]['did'][0]) => boolean): void {
+    const { id, branches } = site.open().find((open) => open.rule === rule) as Conflict
+    site.settle(id, { kind: 'pick', branch: branches.find(({ did }) => did.some(matches))?.dot as never })
+  }
+
+  test('[M16] an old empty object that has left the log does not count as a later write', () => {
+    const [history, left, right, third] = fleet(set('k', { c: {} }))
+    for (let count = 0; count < 600; count++) third.write('filler', counter, 'incr', { by: 1 })
+    history.exchange()
+    set('k', { c: { d: 1 } })(left)
+    set('k', { c: { d: 2 } })(right)
+    history.heal()
+    decide(left, { kind: 'write', value: 'decided' })
+    history.pass(5)
+    do third.commit()
+    while (third.replica.prune(history.nowMs + 1e12, { keepMs: 0, keepBytes: 0 }).more)
+    third.commit()
+    set('k', { x: 1 })(left)
+    set('k', { y: 1 })(right)
+    history.pass(10)
+    expectEverywhere(history, { c: { d: 'decided' }, x: 1, y: 1 })
+  })
+
+  test('[M16] opposite picks in two cases of one entry do not empty it', () => {
+    const [history, left, right, third] = fleet(set('k', { a: 0 }))
+    set('k', { a: 1 })(left)
+    set('k', { a: 2 })(right)
+    remove('k')(third)
+    history.heal()
+    pickWhere(left, 'field', ({ value }) => value === 1)
+    pickWhere(right, 'delete', ({ value }) => value === 2)
+    history.pass(10)
+    expectEverywhere(history, { a: 2 })
+    expect(left.open()).toMatchObject([{ rule: 'field' }])
+  })
+
+  test('[M16] picking the deletion of a text keeps a later edit', () => {
+    const [history, left, right, third] = fleet()
+    third.write('k', text, 'insert', { at: 0, text: 'b' })
+    left.takeAll(third)
+    remove('k')(left)
+    right.write('k', text, 'insert', { at: 0, text: 'new ' })
+    history.heal()
+    third.write('k', text, 'insert', { at: 4, text: 'later' })
+    history.heal()
+    pickWhere(left, 'delete', ({ act }) => act === 'delete')
+    history.pass(5)
+    expect(right.read('k', text)).toContain('later')
+  })
+
+  test('[M17] a pick does not bring back a field that its side had removed', () => {
+    const [history, left, right] = fleet(set('k', { status: 'open', card: 'old' }))
+    left.write('k', record, 'unset', { paths: ['card'] })
+    set('k', { status: 'done' })(left)
+    set('k', { status: 'held', card: 'new' })(right)
+    history.heal()
+    pickWhere(left, 'field', ({ value }) => value === 'done')
+    history.pass(10)
+    expectEverywhere(history, { status: 'done' })
+  })
+
+  test('[M17] a pick also chooses the earlier changes of its side', () => {
+    const [history, left, right] = fleet()
+    for (const [site, name] of [
+      [left, 'left'],
+      [right, 'right'],
+    ] as const) {
+      set('k', { a: `${name} a` })(site)
+      set('k', { b: `${name} b` })(site)
+    }
+    history.heal()
+    pickWhere(left, 'field', ({ value }) => value === 'left b')
+    history.pass(10)
+    expectEverywhere(history, { a: 'left a', b: 'left b' })
+  })
+
+  test('a case stays open while fields that it has no room for are in conflict', () => {
+    const fields = (value: number, count: number): Record<string, number> =>
+      Object.fromEntries(Array.from({ length: count }, (_, at) => [`f${String(at).padStart(3, '0')}`, value]))
+    const [history, left, right] = fleet()
+    set('k', fields(1, 200))(left)
+    set('k', fields(2, 200))(right)
+    history.heal()
+    set('k', fields(3, 150))(left)
+    history.pass(10)
+    expect(left.open()).toHaveLength(1)
+  })
+})
+
+function write(site: Site, chance: Prng): void {
+  const value = (): number => chance.below(1_000)
+  const works: readonly Work[] = [
+    set('k', { a: value() }),
+    set('k', { a: value(), b: value() }),
+    set('k', { b: value(), c: { d: value() } }),
+    set('k', { c: value() }),
+    remove('k'),
+    () => void site.write('k', record, 'unset', { paths: [chance.pick(['a', 'b', 'c'])] }),
+    () => void site.write('r', register, 'set', { value: value() }),
+  ]
+  chance.pick(works)(site)
+}
+
+function decideAtRandom(site: Site, chance: Prng): void {
+  const open = site.open()
+  if (open.length === 0) return
+  const { id, branches, takesPick, takesValue } = chance.pick(open)
+  try {
+    if (takesValue && chance.chance(0.4)) site.settle(id, { kind: 'write', value: 'decided' })
+    else if (takesPick) site.settle(id, { kind: 'pick', branch: chance.pick(branches).dot })
+  } catch (error) {
+    expect(error).toMatchObject({ message: expect.stringMatching(/is settled|had seen all sides/) as string })
+  }
+}
+
+const histories = Number(process.env['SKEIN_HISTORIES'] ?? 300)
+
+test(`[M16] in ${histories} random histories, no site ever shows a decision in place of a later write`, () => {
+  const policies: readonly (readonly PolicyDeclaration[])[] = [
+    [],
+    [{ name: 'newest', settle: 'keep-last' }],
+    [{ name: 'oldest', settle: 'keep-first', afterMs: 2_000 }],
+  ]
+  const repairs = new Set<string>()
+  for (let seed = Number(process.env['SKEIN_FROM'] ?? 1), left = histories; left > 0; seed++, left--) {
+    const chance = prng(seed)
+    const history = new History(3)
+    history.sites[0]?.declare(defaultRules, 1, { policies: chance.pick(policies) })
+    history.exchange()
+    const check = (site: Site): void => {
+      const hidden = hiddenWrites(site.space, history.written)
+      if (hidden.length > 0)
+        expect.fail(`seed ${seed}, site ${site.node[0]}: ${hidden.join('\n')}\n${storyOf(history.written)}`)
+    }
+    for (let step = 0; step < 40; step++) {
+      const site = chance.pick(history.sites)
+      const other = chance.pick(history.sites)
+      const action = chance.pick(['write', 'write', 'write', 'decide', 'decide', 'take', 'take', 'exchange', 'wait'])
+      if (action === 'write') write(site, chance)
+      else if (action === 'decide') decideAtRandom(site, chance)
+      else if (action === 'take') site.takeAll(other)
+      else if (action === 'exchange') history.exchange()
+      else {
+        history.nowMs += chance.pick([10, 3_000])
+        site.due()
+      }
+      check(site)
+    }
+    history.pass(15)
+    history.sites.forEach(check)
+    for (const { delta } of history.written) repairs.add(delta.reason ?? '')
+  }
+  if (histories < 300) return
+  // The histories reach both repairs.
+  expect([...repairs]).toEqual(
+    expect.arrayContaining(['a later write replaces the decision', 'two decisions picked different sides']),
+  )
+})

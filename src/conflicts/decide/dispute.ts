@@ -1,0 +1,212 @@
+/**
+ * Relates a case to the present state of its entries: which cells its branches dispute, which live values still belong to
+ * the dispute, and whether later writes have ended it.
+ */
+import { equalBytes } from '../../base/bytes.ts'
+import { digestOf } from '../../base/digest.ts'
+import { limits } from '../../base/limits.ts'
+import type { Value } from '../../base/value.ts'
+import type { Entry } from '../../crdt/change.ts'
+import type { Dot, OriginId } from '../../crdt/dot.ts'
+import { summarizeCells } from '../../crdt/entry-summary.ts'
+import { hasDot, type Sibling, type Siblings } from '../../crdt/merge-cell.ts'
+import { claim, type ClaimState } from '../../crdt/types/claim.ts'
+import { DeltaTouches, candidateOf, touchesOf, type Candidate } from '../find/delta-touches.ts'
+import { branchOf } from '../find/finding-builder.ts'
+import { restoreAgent } from '../keys.ts'
+import { keysOf, type Branch, type BranchPart, type Case } from '../record/case.ts'
+import { hasFields } from '../rules/deletion.ts'
+import { Edits, deltasBehind, type LiveCell } from '../rules/edits.ts'
+import type { ConflictRule } from '../rules/rule.ts'
+import { sawUpTo, type SpaceView } from '../rules/space-view.ts'
+import { CellSet, isObjectMarker, overlaps, type CellAddress } from './cell-set.ts'
+
+/** Everything that a branch did to the entries of its case. */
+export function allParts({ parts, beside }: Branch): readonly BranchPart[] {
+  return beside.length === 0 ? parts : [...parts, ...beside]
+}
+
+/** Whether two changes cannot both be in effect. Values that were too long to record count as different. */
+function collide(a: BranchPart, b: BranchPart): boolean {
+  if (a.key !== b.key || (a.act !== 'put' && b.act !== 'put')) return false
+  if (a.path !== b.path) return overlaps(a, b) && !isObjectMarker(a.value) && !isObjectMarker(b.value)
+  return a.type === b.type && (a.value === undefined || b.value === undefined || !equalBytes(a.value, b.value))
+}
+
+/** Finds the changes of some branches that collide with a given change. */
+export class Collisions {
+  readonly #parts: CellSet<BranchPart>
+  readonly #deleted: ReadonlySet<string>
+  readonly #written: ReadonlySet<string>
+
+  constructor(branches: readonly Branch[]) {
+    const parts = branches.flatMap(allParts)
+    const keysWith = (wanted: string): Set<string> =>
+      new Set(parts.flatMap(({ act, key }) => (act === wanted ? key : [])))
+    this.#parts = new CellSet(parts)
+    this.#deleted = keysWith('delete')
+    this.#written = keysWith('put')
+  }
+
+  with(part: BranchPart): boolean {
+    if (part.act === 'delete') return this.#written.has(part.key)
+    if (part.act === 'put' && this.#deleted.has(part.key)) return true
+    return this.#parts.overlapping(part).some((other) => other !== part && collide(part, other))
+  }
+}
+
+const disputedByBranches = new WeakMap<readonly Branch[], readonly CellAddress[]>()
+
+/** The cells in which branches collide. If there are none, as under a rule about several entries, the cells that the rule compared. */
+export function disputedCells({ branches }: Pick<Case, 'branches'>): readonly CellAddress[] {
+  let cells = disputedByBranches.get(branches)
+  if (cells !== undefined) return cells
+  const collisions = new Collisions(branches)
+  const changes = branches.flatMap(allParts).filter(({ act }) => act !== 'delete')
+  const byCell = Map.groupBy(changes, ({ key, type, path }) => JSON.stringify([key, type, path]))
+  cells = [...byCell.values()].flatMap((parts) => parts.find((part) => collisions.with(part)) ?? [])
+  if (cells.length === 0) cells = branches.flatMap(({ parts }) => parts.filter(({ act }) => act !== 'delete'))
+  disputedByBranches.set(branches, cells)
+  return cells
+}
+
+/** The cells of records and registers under a key in which a plain read hides a value. */
+function contestedCells(space: SpaceView, key: string): readonly LiveCell[] {
+  const entry = space.entry(key)
+  return entry
+    .types()
+    .filter(hasFields)
+    .flatMap((type) => {
+      const cells = Array.from(entry.cells(type).all(), ([path, siblings]) => ({ key, type, path, siblings }))
+      const values = cells.filter(({ siblings }) => siblings.some(({ value }) => !isObjectMarker(value)))
+      const all = new CellSet(values)
+      const differ = ([first, ...others]: Siblings): boolean =>
+        first !== undefined && others.some(({ value }) => !equalBytes(value, first.value))
+      return values.filter((cell) => differ(cell.siblings) || all.overlapping(cell).length > 1)
+    })
+}
+
+/** Whether a live value is a side of the case, or was written by one of its decisions. A decision may replace no other value. */
+export function isInDispute({ branches, decisions }: Case, sibling: Sibling): boolean {
+  return hasDot(branches, sibling) || hasDot(decisions, sibling) || sibling.agent === restoreAgent
+}
+
+export function siblingsAt(space: Pick<SpaceView, 'entry'>, { key, type, path }: CellAddress): Siblings {
+  return space.entry(key).cells(type).get(path)
+}
+
+/** Whether the writer of a delta had seen all these deltas, as far as the log tells. */
+export function followsAll(space: SpaceView, write: Dot, dots: readonly Dot[]): boolean {
+  const last = new Map<OriginId, number>()
+  for (const { origin, seq } of dots) last.set(origin, Math.max(seq, last.get(origin) ?? 0))
+  return [...last].every(([origin, seq]) => seq <= sawUpTo(space, write, origin))
+}
+
+/** Whether later writes have replaced or deleted every disputed value. */
+export function isOverwritten(space: SpaceView, known: Case): boolean {
+  const cells = disputedCells(known)
+  const keys = keysOf(known)
+  // Other types fold and accumulate their writes, so a missing dot does not mean that its write is undone.
+  if (cells.length === 0 || cells.some(({ type }) => !hasFields(type) && type !== claim.id)) {
+    return keys.length > 0 && keys.every((key) => space.entry(key).types().length === 0)
+  }
+  const isDisputed = (siblings: Siblings): boolean => siblings.some((sibling) => isInDispute(known, sibling))
+  if (cells.some((cell) => isDisputed(siblingsAt(space, cell)))) return false
+  // A case records a limited number of the fields that a branch wrote.
+  return !keys.some((key) => contestedCells(space, key).some(({ siblings }) => isDisputed(siblings)))
+}
+
+/** Whether the violation that a rule found is gone, although a side of it may still be live. */
+export function hasViolationEnded(space: SpaceView, known: Case, rule: ConflictRule): boolean {
+  // Decisions that contradict each other need another one, whatever they left in the entry.
+  if (known.contradictory) return false
+  switch (rule.kind.lastsWhile) {
+    case 'values-conflict':
+      return keysOf(known).every((key) => !hasConflictingValues(space, key, rule))
+    case 'sides-live': {
+      const mayBeLive = (part: BranchPart, branch: Branch): boolean =>
+        part.act !== 'put' || !hasFields(part.type) || hasDot(siblingsAt(space, part), branch)
+      return (
+        !known.more &&
+        known.branches.filter((branch) => branch.parts.some((part) => mayBeLive(part, branch))).length < 2
+      )
+    }
+    default:
+      return false
+  }
+}
+
+function hasConflictingValues(space: SpaceView, key: string, rule: ConflictRule): boolean {
+  const entry = space.entry(key)
+  const cells = [...contestedCells(space, key)]
+  for (const type of entry.types().length > 1 ? entry.types() : []) {
+    const [first] = entry.cells(type).all()
+    const isListed = cells.some((cell) => cell.type === type)
+    if (first !== undefined && !isListed) cells.push({ key, type, path: first[0], siblings: first[1] })
+  }
+  if (cells.length > limits.casePairs) return true
+  const rivals = deltasBehind(cells).flatMap((delta) => {
+    const touches = new DeltaTouches(new Edits(delta))
+    return (touchesOf(touches.edits, rule) ?? []).map((touch) => candidateOf(touch, touches))
+  })
+  const conflicts = (a: Candidate, b: Candidate): boolean =>
+    a.of !== b.of && a.touch.bucket === b.touch.bucket && rule.kind.judge(a, b, rule, space) !== undefined
+  return rivals.some((a, at) => rivals.slice(at + 1).some((b) => conflicts(a, b)))
+}
+
+/**
+ * The branches that a policy may pick, oldest first: those that no later write has revised or withdrawn. If each branch
+ * followed the one before, as when a receipt overwrites another, the overwrite is what the case disputes, and all count.
+ */
+export function currentBranches(space: SpaceView, known: Case): readonly Branch[] {
+  const { branches } = known
+  const replaces = ({ parts }: Branch, earlier: Branch): boolean => parts.some(({ over }) => hasDot(over, earlier))
+  if (branches.every((branch, at) => at === 0 || replaces(branch, branches[at - 1] as Branch))) return branches
+  const cells = disputedCells(known)
+  return branches.filter((branch) => {
+    if (branches.some((later) => replaces(later, branch))) return false
+    const isValue = branch.parts.some(({ act, type }) => act === 'put' && hasFields(type))
+    return !isValue || cells.some((cell) => hasDot(siblingsAt(space, cell), branch))
+  })
+}
+
+/**
+ * A full case records no further branches, so the values that are live may not be among them. Returns those values as
+ * branches, except for a single value whose writer had seen every recorded branch.
+ */
+export function unrecordedBranches(space: SpaceView, known: Case): readonly Branch[] {
+  const contested = keysOf(known).flatMap((key) => contestedCells(space, key))
+  const isContested = new CellSet(contested)
+  const single = disputedCells(known)
+    .filter((cell) => hasFields(cell.type) && !isContested.overlaps(cell))
+    .map((cell) => {
+      const siblings = siblingsAt(space, cell).filter((sibling) => !followsAll(space, sibling, known.branches))
+      return { ...cell, siblings }
+    })
+  const live = [...contested, ...single].map((cell) => {
+    return { ...cell, siblings: cell.siblings.filter((sibling) => !isInDispute(known, sibling)) }
+  })
+  return deltasBehind(live)
+    .slice(0, limits.caseBranches)
+    .map((delta) => {
+      const edits = new Edits(delta)
+      return branchOf(edits, edits.written)
+    })
+}
+
+/** The revision of an open case. It changes with each branch, each decision, and each write to one of the entries. */
+export function revisionWithEntries(space: SpaceView, known: Case): string {
+  return digestOf([known.revision, keysOf(known).map((key) => stateOf(space.entry(key)))]).slice(0, 16)
+}
+
+function stateOf(entry: Entry): Value {
+  return entry.types().map((type): Value => {
+    const cells = entry.cells(type)
+    if (type === claim.id) {
+      // Renewals are left out: they are so frequent that no decision would arrive in time.
+      const { fence, holder } = claim.read(cells).value as ClaimState
+      return [fence, holder]
+    }
+    return summarizeCells(type, cells).digest
+  })
+}

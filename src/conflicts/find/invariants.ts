@@ -1,0 +1,401 @@
+/**
+ * Evaluates the invariants of one space. Each change of an index queues the subjects that it concerns. They are checked
+ * right after the delta, or, if a snapshot is being merged, when all of it is: a child may be merged before its parent.
+ * A local write is checked before it is committed.
+ */
+import { digestOf } from '../../base/digest.ts'
+import { SkeinError } from '../../base/errors.ts'
+import { limits } from '../../base/limits.ts'
+import { none } from '../../base/short-lists.ts'
+import { cellKey, type ChangeSet } from '../../crdt/change.ts'
+import type { Delta } from '../../crdt/delta.ts'
+import type { Dot } from '../../crdt/dot.ts'
+import { hasDot } from '../../crdt/merge-cell.ts'
+import type { IndexDefinition, Posting, SecondaryIndex, TermsChange } from '../../replica/secondary-index.ts'
+import type { IndexObserver } from '../../replica/space-indexes.ts'
+import type { Space } from '../../replica/space.ts'
+import { isSystemKey } from '../../replica/system-keys.ts'
+import type { SpaceCases } from '../decide/space-cases.ts'
+import { dotName, plainDot } from '../dots.ts'
+import { caseHead, type Case, type CaseHead } from '../record/case.ts'
+import type { Finding } from '../record/finding.ts'
+import { Edits, deletionOf, deltasBehind, touchOf } from '../rules/edits.ts'
+import type { IndexedState, Invariant, Subject, InvariantViolation } from '../rules/invariant.ts'
+import { byTime, isExcepted, type ConflictRule } from '../rules/rule.ts'
+import { hadSeen, ruleView, type SpaceView } from '../rules/space-view.ts'
+import { branchOf } from './finding-builder.ts'
+import { StagedState, committedState, stagedEntries, type StagedEntry } from './indexed-state.ts'
+import { SubjectCases, addBranch, addWitness, type Evidence } from './state-cases.ts'
+
+interface Active {
+  readonly rule: ConflictRule
+  readonly invariant: Invariant
+  readonly definition: IndexDefinition
+}
+
+type Check =
+  | { readonly kind: 'subject'; readonly active: Active; readonly subject: Subject }
+  /** Every entry that refers to `parent`, beginning at `next`. */
+  | { readonly kind: 'children'; readonly active: Active; readonly parent: string; next?: Posting }
+
+interface InvariantsHost {
+  readonly space: Space
+  readonly cases: SpaceCases
+  found(finding: Finding, isOwn: boolean, nowMs: number): void
+  /** The violation of this open case or pending finding has ended. */
+  ended(id: string): void
+  /** Asks for a call of `check`. */
+  wake(): void
+  /** Asks the driver to run the scans of the indexes, and to look at every case. */
+  survey(): void
+}
+
+/** What a transaction does to the invariants. */
+export interface Admission {
+  /** It records an effect that has happened a second time. It must be accepted, whatever else it breaks. */
+  readonly recordsEffect: boolean
+  readonly error: SkeinError | undefined
+  /** Whether it ends the violation of this case. */
+  repairs(head: CaseHead): boolean
+}
+
+/** Untuned: checks in one step, queued checks before a scan replaces the queue, and removals that are remembered. */
+const maxChecksPerStep = 500
+const maxQueuedChecks = 100_000
+const maxRemovals = 4096
+/** How often queued checks look whether a snapshot is completely merged. Untuned. */
+const snapshotPollMs = 100
+
+export class Invariants implements IndexObserver {
+  readonly #host: InvariantsHost
+  readonly #view: SpaceView
+  #active: readonly Active[] = none
+  readonly #queue = new Map<string, Check>()
+  /** Checks that scans have queued since the queue was last empty. A scan that overflowed it would restart for ever. */
+  #scannedChecks = 0
+  /** The latest removal in each scope of each rule, unless a writer that had seen it has written there since. */
+  readonly #removals = new Map<string, Dot>()
+
+  constructor(host: InvariantsHost) {
+    this.#host = host
+    this.#view = ruleView(host.space)
+  }
+
+  /** Call this when declared rules are first read, and when they change. */
+  use(rules: readonly ConflictRule[]): void {
+    const { space } = this.#host
+    this.#active = rules.flatMap((rule) => {
+      const invariant = rule.kind.invariant?.(rule)
+      if (invariant === undefined) return none
+      const signature = digestOf([rule.kind.name, rule.name, rule.prefix, rule.except, rule.settings])
+      const terms: Invariant['terms'] = (entry, ...rest) =>
+        isExcepted(rule, entry.key) ? none : invariant.terms(entry, ...rest)
+      return [{ rule, invariant, definition: { ...invariant, terms, signature } }]
+    })
+    for (const [name, check] of this.#queue) {
+      const active = this.#withSignature(check.active.definition.signature)
+      if (active === undefined) this.#queue.delete(name)
+      else this.#queue.set(name, { ...check, active })
+    }
+    // The one entry is that of the rules.
+    const isEmpty = space.entries.count <= 1 && space.adoption === undefined
+    const definitions = this.#active.map(({ definition }) => definition)
+    space.indexes.define(definitions, this, isEmpty)
+  }
+
+  #withSignature(signature: string): Active | undefined {
+    return this.#active.find(({ definition }) => definition.signature === signature)
+  }
+
+  #indexOf({ definition }: Active): SecondaryIndex {
+    return this.#host.space.indexes.find(definition.signature) as SecondaryIndex
+  }
+
+  #stateOf(active: Active): IndexedState {
+    return committedState(this.#host.space, this.#indexOf(active))
+  }
+
+  #ofCase({ rule: name, kind }: Pick<CaseHead, 'rule' | 'kind'>): Active | undefined {
+    return this.#active.find(({ rule }) => rule.name === name && rule.kind.name === kind)
+  }
+
+  /** Whether a write can record an effect, which exempts its whole transaction from holds and other invariants. */
+  get tracksEffects(): boolean {
+    return this.#active.some(({ rule }) => rule.kind.actsOutside === true)
+  }
+
+  get hasBacklog(): boolean {
+    return this.#queue.size > 0
+  }
+
+  scanNeeded(): void {
+    this.#host.survey()
+  }
+
+  indexed(index: SecondaryIndex, key: string, change: TermsChange, isScanned: boolean): void {
+    const active = this.#withSignature(index.definition.signature)
+    if (active === undefined) return
+    const subjects = active.invariant.subjects(key, change, this.#stateOf(active))
+    if (this.#queue.size === 0) this.#scannedChecks = 0
+    if (isScanned) this.#scannedChecks += subjects.length
+    for (const subject of subjects) this.#queueSubject(active, subject)
+  }
+
+  existenceChanged(key: string): void {
+    for (const active of this.#active) {
+      if (!isReferenced(active, key) || this.#indexOf(active).count(key) === 0) continue
+      this.#enqueue(`children ${digestOf([active.rule.name, key])}`, { kind: 'children', active, parent: key })
+    }
+  }
+
+  built(index: SecondaryIndex): void {
+    const active = this.#withSignature(index.definition.signature)
+    // Cases whose violations ended while the index was incomplete can close now.
+    this.#host.survey()
+    const subject = active?.invariant.sumSubject
+    if (active !== undefined && subject !== undefined) this.#queueSubject(active, subject)
+  }
+
+  /** A case was closed. Its violation may have begun again through changes that the closing node had not received. */
+  closed(known: Case): void {
+    const active = this.#ofCase(known)
+    if (active !== undefined && known.state === 'settled') this.#queueSubject(active, known.subject)
+  }
+
+  #queueSubject(active: Active, subject: Subject): void {
+    this.#enqueue(digestOf([active.rule.name, subject]), { kind: 'subject', active, subject })
+  }
+
+  #enqueue(name: string, check: Check): void {
+    if (this.#queue.size >= maxQueuedChecks + this.#scannedChecks) {
+      this.#queue.clear()
+      this.#host.space.indexes.rescan()
+    }
+    this.#queue.set(name, check)
+    this.#host.wake()
+  }
+
+  /** When `check` has work to do. */
+  wakeAt(nowMs: number): number {
+    if (this.#queue.size === 0) return Infinity
+    return this.#host.space.adoption === undefined ? nowMs : nowMs + snapshotPollMs
+  }
+
+  /** Checks what a delta has changed. The findings are stored in its batch. */
+  applied(delta: Delta, isOwn: boolean, nowMs: number): void {
+    if (this.#active.length === 0) return
+    for (const active of this.#active) this.#noteRemovals(active, delta)
+    // A delta that writes a case must not raise one: that is left to the next step.
+    if (delta.clears.length > 0 || delta.writes.some(({ key }) => !isSystemKey(key))) this.check(nowMs, isOwn)
+  }
+
+  #noteRemovals({ rule, invariant }: Active, delta: Delta): void {
+    if (invariant.removalScope === undefined) return
+    const removed = [...delta.clears, ...delta.writes.filter(({ value }) => value === undefined)]
+    for (const { key, value } of this.#removals.size === 0 ? none : delta.writes) {
+      const name = `${rule.name} ${invariant.removalScope(key)}`
+      const removal = value && this.#removals.get(name)
+      if (removal !== undefined && hadSeen(delta, this.#view.seen(delta.origin), removal)) this.#removals.delete(name)
+    }
+    for (const { key } of removed) {
+      const scope = isSystemKey(key) ? undefined : invariant.removalScope(key)
+      if (scope === undefined) continue
+      this.#removals.delete(`${rule.name} ${scope}`)
+      this.#removals.set(`${rule.name} ${scope}`, plainDot(delta))
+      if (this.#removals.size > maxRemovals) this.#removals.delete(this.#removals.keys().next().value as string)
+    }
+  }
+
+  /** Runs a bounded number of the queued checks, and none while a snapshot is being merged. */
+  check(nowMs: number, isOwn: boolean = false): void {
+    const { space } = this.#host
+    if (this.#queue.size === 0 || space.adoption !== undefined) return
+    let left = maxChecksPerStep
+    for (const [name, check] of this.#queue) {
+      if (left <= 0) return
+      const { active } = check
+      const subjects =
+        check.kind === 'subject' ? [check.subject] : space.indexes.guarded(() => this.#nextChildren(check))
+      if (check.kind === 'subject' || subjects === undefined || check.next === undefined) this.#queue.delete(name)
+      for (const subject of subjects ?? none) this.#checkSubject(active, subject, isOwn, nowMs)
+      left -= check.kind === 'children' && check.next !== undefined ? maxChecksPerStep : (subjects?.length ?? 1)
+    }
+    // The catalog of the indexes says whether checks are queued.
+    space.touch()
+  }
+
+  #nextChildren(check: Check & { readonly kind: 'children' }): readonly Subject[] {
+    const postings = this.#indexOf(check.active).postings(check.parent, maxChecksPerStep + 1, check.next)
+    const children = [...postings]
+    const [next] = children.splice(maxChecksPerStep)
+    if (next === undefined) delete check.next
+    else check.next = next
+    // Each item of a log is a posting, but the log is one subject.
+    return [...new Set(children.map(([child]) => child))].map((child) => [check.parent, child])
+  }
+
+  #checkSubject(active: Active, subject: Subject, isOwn: boolean, nowMs: number): void {
+    const { space, cases } = this.#host
+    const violation = space.indexes.guarded(() => active.invariant.violation(subject, this.#stateOf(active)))
+    const subjectCases = new SubjectCases(this.#view, cases, active.rule.name, subject)
+    if (violation === undefined) {
+      for (const known of subjectCases.open()) if (this.endedBecause(known) !== undefined) this.#host.ended(known.id)
+      return
+    }
+    const finding = this.#findingOf(active, subject, violation, subjectCases)
+    if (finding !== undefined) this.#host.found(finding, isOwn, nowMs)
+  }
+
+  #findingOf(
+    active: Active,
+    subject: Subject,
+    violation: InvariantViolation,
+    subjectCases: SubjectCases,
+  ): Finding | undefined {
+    const { rule, invariant } = active
+    const { cases } = this.#host
+    const cells = violation.witnesses()
+    const writes = deltasBehind(cells)
+      .toSorted(byTime)
+      .slice(-(limits.caseBranches - 1))
+    const removalDot = this.#removals.get(`${rule.name} ${violation.removalScope ?? '\u0000'}`)
+    const removal = removalDot && this.#view.delta(removalDot)
+    const dots = removal === undefined ? writes : [...writes, removal]
+    const name = subjectCases.caseFor(dots, (later, decided) => {
+      if (removal !== undefined && hasDot(later, removal)) return false
+      const laterCells = cells
+        .map((cell) => ({ ...cell, siblings: cell.siblings.filter((sibling) => hasDot(later, sibling)) }))
+        .filter(({ siblings }) => siblings.length > 0)
+      const branches = decided.flatMap((known) => known.branches).sort(byTime)
+      return invariant.isNoWorse?.(laterCells, branches, subject, this.#stateOf(active)) === true
+    })
+    if (name === undefined || cases.isFull(name.id)) return undefined
+    const { id, after } = name
+    const others = new Map(dots.filter((dot) => cases.has(id, dot)).map((dot) => [dotName(dot), plainDot(dot)]))
+    const evidence: Evidence = { branches: new Map(), ancestors: new Map() }
+    for (const delta of writes) if (!others.has(dotName(delta))) addWitness(evidence, this.#view, delta)
+    if (removal !== undefined && !others.has(dotName(removal)))
+      addRemoval(evidence, this.#view, invariant, violation, removal)
+    return evidence.branches.size === 0
+      ? undefined
+      : { id, head: caseHead(rule, { subject }, after), ...evidence, others }
+  }
+
+  /** Undefined while the violation lasts or the state is incomplete, and always for an effect outside of Skein. */
+  endedBecause(head: CaseHead): string | undefined {
+    const { space } = this.#host
+    const active = this.#ofCase(head)
+    if (active === undefined || active.rule.kind.actsOutside === true) return undefined
+    if (space.adoption !== undefined || !this.#indexOf(active).isBuilt) return undefined
+    const holds = space.indexes.guarded(
+      () => active.invariant.violation(head.subject, this.#stateOf(active)) === undefined,
+    )
+    return holds === true ? 'the violation has ended' : undefined
+  }
+
+  /** Judges the state that a transaction would leave. Undefined without invariants. */
+  admission(change: ChangeSet): Admission | undefined {
+    if (this.#active.length === 0) return undefined
+    const { space } = this.#host
+    const entries = stagedEntries(change)
+    return space.indexes.guarded(() => {
+      const states = new Map(
+        this.#active.map((active) => [active, new StagedState(space, this.#indexOf(active), entries)]),
+      )
+      let recordsEffect = false
+      let error: SkeinError | undefined
+      for (const [active, state] of states) {
+        const isEffect = active.rule.kind.actsOutside === true
+        const isIncomplete = space.adoption !== undefined || !this.#indexOf(active).isBuilt
+        // The first receipt may not be indexed yet, so every new one counts.
+        if (isEffect && isIncomplete)
+          recordsEffect ||= state.changes.some(({ before, after }) => after.length > before.length)
+        const worsened = space.adoption === undefined || isEffect ? this.#worsened(active, state, entries) : undefined
+        if (worsened !== undefined && isEffect) recordsEffect = true
+        else if (worsened !== undefined) error ??= violationError(space, active.rule, worsened, entries)
+      }
+      const repairs = (head: CaseHead): boolean => {
+        const active = this.#ofCase(head)
+        if (active === undefined || active.rule.kind.actsOutside === true || !this.#indexOf(active).isBuilt)
+          return false
+        return active.invariant.violation(head.subject, states.get(active) as StagedState) === undefined
+      }
+      return { recordsEffect, error, repairs }
+    })
+  }
+
+  #worsened(
+    active: Active,
+    state: StagedState,
+    entries: ReadonlyMap<string, StagedEntry>,
+  ): InvariantViolation | undefined {
+    const { invariant } = active
+    const subjects = state.changes.flatMap((change) => invariant.subjects(change.key, change, state))
+    for (const entry of entries.values()) {
+      if (!isReferenced(active, entry.key) || entry.types().length > 0) continue
+      for (const { key } of state.members(entry.key)) subjects.push([entry.key, key])
+    }
+    if (subjects.length === 0) return undefined
+    for (const subject of new Map(subjects.map((each) => [digestOf(each), each])).values()) {
+      const after = invariant.violation(subject, state)
+      if (after === undefined) continue
+      const before = invariant.violation(subject, this.#stateOf(active))
+      if (before === undefined || after.degree > before.degree) return after
+      for (const name of after.occurrences ?? none) if (before.occurrences?.has(name) !== true) return after
+    }
+    return undefined
+  }
+}
+
+function commonPrefix([first = '', ...others]: readonly string[]): string {
+  let prefix = ''
+  for (const character of first) {
+    if (!others.every((key) => key.startsWith(character, prefix.length))) break
+    prefix += character
+  }
+  return prefix
+}
+
+function isReferenced({ invariant: { referencedPrefix } }: Active, key: string): boolean {
+  return referencedPrefix !== undefined && key.startsWith(referencedPrefix)
+}
+
+function addRemoval(
+  evidence: Evidence,
+  space: SpaceView,
+  invariant: Invariant,
+  { removalScope }: InvariantViolation,
+  delta: Delta,
+): void {
+  const isInScope = ({ key }: { readonly key: string }): boolean =>
+    !isSystemKey(key) && invariant.removalScope?.(key) === removalScope
+  const touches = [
+    ...delta.clears.filter(isInScope).map(({ key, type }) => deletionOf(key, type, key)),
+    ...delta.writes
+      .filter((write) => write.value === undefined && isInScope(write))
+      .map((write) => touchOf(write, cellKey(write.type, write.path))),
+  ]
+  const branch = branchOf(new Edits(delta), touches)
+  const written = evidence.branches.get(dotName(delta))
+  const parts = [...(written?.parts ?? none), ...branch.parts].slice(0, limits.caseParts)
+  addBranch(evidence, space, { ...(written ?? branch), parts })
+}
+
+function violationError(
+  space: Space,
+  rule: ConflictRule,
+  violation: InvariantViolation,
+  entries: ReadonlyMap<string, StagedEntry>,
+): SkeinError {
+  const { keys, message } = violation
+  const key = keys.find((candidate) => entries.has(candidate))
+  const other = keys.find((candidate) => candidate !== key)
+  const details = {
+    rule: rule.name,
+    ...(key !== undefined && { key }),
+    ...(other !== undefined && { other }),
+    space: space.name,
+    prefix: violation.prefix ?? commonPrefix(keys),
+  }
+  return new SkeinError('constraint_violation', `the write violates rule ${rule.name}: ${message}`, details)
+}

@@ -1,0 +1,71 @@
+/** Finds the deltas in the log that removed something from an entry. A removal leaves no trace in the entry itself. */
+import type { Delta } from '../../crdt/delta.ts'
+import type { Dot, OriginId } from '../../crdt/dot.ts'
+import type { SpaceView, Unseen } from '../rules/space-view.ts'
+
+/** Deltas of one origin that one call reads, and keys that are indexed before the index starts anew. Untuned. */
+const maxScannedDeltas = 10_000
+const maxIndexedKeys = 65_536
+
+const byView = new WeakMap<SpaceView, LoggedRemovals>()
+
+/** The index of a view, which lasts as long as the view. */
+export function loggedRemovals(space: SpaceView): LoggedRemovals {
+  let removals = byView.get(space)
+  if (removals === undefined) byView.set(space, (removals = new LoggedRemovals(space)))
+  return removals
+}
+
+class LoggedRemovals {
+  readonly #space: SpaceView
+  /** The range of each origin's log that is indexed, so that many calls after a partition read it once. */
+  readonly #ranges = new Map<OriginId, { readonly from: number; readonly to: number }>()
+  readonly #byKey = new Map<string, Dot[]>()
+
+  constructor(space: SpaceView) {
+    this.#space = space
+  }
+
+  clear(): void {
+    this.#ranges.clear()
+    this.#byKey.clear()
+  }
+
+  /**
+   * The removals from an entry within the given parts of the log. `isComplete` is false if there may be others, because the
+   * log is pruned or too long.
+   */
+  within(
+    unseen: readonly Unseen[],
+    key: string,
+  ): { readonly removals: readonly Delta[]; readonly isComplete: boolean } {
+    const space = this.#space
+    if (this.#byKey.size > maxIndexedKeys) this.clear()
+    let isComplete = true
+    for (const [origin, from] of unseen) {
+      const head = space.head(origin)
+      const first = Math.max(from, space.floor(origin), head - maxScannedDeltas)
+      isComplete &&= first === from
+      const known = this.#ranges.get(origin)
+      const range = known !== undefined && known.to >= first - 1 ? known : { from: head + 1, to: head }
+      this.#index(origin, first, range.from - 1)
+      this.#index(origin, range.to + 1, head)
+      this.#ranges.set(origin, { from: Math.min(first, range.from), to: head })
+    }
+    const starts = new Map(unseen)
+    const dots = (this.#byKey.get(key) ?? []).filter(({ origin, seq }) => seq >= (starts.get(origin) ?? Infinity))
+    return { removals: dots.flatMap((dot) => space.delta(dot) ?? []), isComplete }
+  }
+
+  #index(origin: OriginId, from: number, to: number): void {
+    for (let seq = from; seq <= to; seq++) {
+      const { clears = [], writes = [] } = this.#space.delta({ origin, seq }) ?? {}
+      const removed = [...clears, ...writes.filter(({ value }) => value === undefined)]
+      for (const key of new Set(removed.map((change) => change.key))) {
+        const dots = this.#byKey.get(key)
+        if (dots === undefined) this.#byKey.set(key, [{ origin, seq }])
+        else dots.push({ origin, seq })
+      }
+    }
+  }
+}

@@ -1,0 +1,57 @@
+/** The changes to an entry that a writer had not seen, although its node had them. */
+import { none } from '../../base/short-lists.ts'
+import type { Basis } from '../../crdt/basis.ts'
+import type { Entry } from '../../crdt/change.ts'
+import { covers, type Dot, type OriginId, type ReadonlyVector } from '../../crdt/dot.ts'
+import { sameDot, type Sibling } from '../../crdt/merge-cell.ts'
+import { typeOf } from '../../crdt/types/all-types.ts'
+import { dotName } from '../dots.ts'
+import type { Removals } from './removals.ts'
+
+interface LiveWrites {
+  /** A sibling of each delta that the read does not cover, the newest first. */
+  readonly later: readonly Sibling[]
+  /** The last write of each origin that was read and is still live. */
+  readonly remaining: ReadonlyMap<OriginId, number>
+}
+
+/** Divides the live siblings of an entry into those that a read saw and those that came later. */
+export function liveWritesSince(entry: Entry, saw: ReadonlyVector): LiveWrites {
+  const later = new Map<string, Sibling>()
+  const remaining = new Map<OriginId, number>()
+  const remains = ({ origin, seq }: Dot): void => {
+    remaining.set(origin, Math.max(seq, remaining.get(origin) ?? 0))
+  }
+  for (const type of entry.types()) {
+    const cells = entry.cells(type)
+    const heads = Array.from(cells.latest?.()?.heads ?? none, ([origin, seq]): Dot => ({ origin, seq }))
+    if (heads.length > 0 && heads.every((dot) => covers(saw, dot))) {
+      heads.forEach(remains)
+      continue
+    }
+    for (const sibling of Array.from(cells.all()).flatMap(([, siblings]) => siblings)) {
+      if (covers(saw, sibling)) remains(sibling)
+      else later.set(dotName(sibling), sibling)
+    }
+  }
+  return { later: [...later.values()].sort((a, b) => b.time - a.time), remaining }
+}
+
+/**
+ * The deltas of other agents that changed an entry after the read on which a write is based: its removals, its live
+ * writes, and edits of a document that were folded into a snapshot since. The last may include the writer's own.
+ */
+export function unseenChanges(entry: Entry, basis: Basis, removals: Removals): readonly Dot[] {
+  const { key, heads } = basis
+  // Claims and budgets check each operation against their present state.
+  if (entry.types().some((type) => typeOf(type)?.delete !== undefined)) return none
+  const { later } = liveWritesSince(entry, heads)
+  const folded: Dot[] = []
+  // Newest first, because a snapshot may itself have been folded into a later one.
+  for (const removal of removals.of(key).toReversed()) {
+    const isFold = (dot: Dot): boolean => sameDot(dot, removal)
+    if (later.some(isFold) || folded.some(isFold)) folded.push(...removal.folded.filter((dot) => !covers(heads, dot)))
+  }
+  const changes = [...removals.after(key, basis), ...later].filter((change) => !basis.knows(change))
+  return [...new Map([...changes, ...folded].map((dot) => [dotName(dot), dot])).values()]
+}

@@ -1,0 +1,157 @@
+/**
+ * Selects the pairs of writes that a detector judges. They follow from the present state alone, so nodes with equal
+ * entries select the same pairs under the same ids, whether they met through the log or through a snapshot.
+ */
+import { jsonOf } from '../../base/json.ts'
+import { valueIn } from '../../base/msgpack.ts'
+import { isObject, type Value } from '../../base/value.ts'
+import type { Entry } from '../../crdt/change.ts'
+import type { Delta } from '../../crdt/delta.ts'
+import type { Dot } from '../../crdt/dot.ts'
+import { sameDot } from '../../crdt/merge-cell.ts'
+import { log } from '../../crdt/types/log.ts'
+import { record } from '../../crdt/types/record.ts'
+import { register } from '../../crdt/types/register.ts'
+import { text } from '../../crdt/types/text.ts'
+import { isSystemKey } from '../../replica/system-keys.ts'
+import { systemName, taskPrefix } from '../../tasks/task.ts'
+import { plainDot } from '../dots.ts'
+import { Edits, namesIn, type Put } from '../rules/edits.ts'
+import { meaningSettings, type MeaningSettings } from '../rules/meaning.ts'
+import { byTime, type ConflictRule, type Timed } from '../rules/rule.ts'
+import { passagesOf } from './passages.ts'
+import { reportedId } from './raise.ts'
+import { liveWrites } from './writes.ts'
+
+/** One side of a pair, as a detector receives it. */
+export interface DetectorSide {
+  readonly key: string
+  readonly agent: string
+  /** The write. For a text, the edits that one writer made to the passage. */
+  readonly dots: readonly Dot[]
+  /** What it says: a string as it is, other values as JSON, a record as `field: value` lines, or the passage. */
+  readonly text: string
+}
+
+export interface CandidatePair {
+  /** The id that the case gets if the detector finds a contradiction. */
+  readonly id: string
+  /** The older side first. */
+  readonly sides: readonly [DetectorSide, DetectorSide]
+  /** For a text: the passage as it reads after the merge. */
+  readonly merged?: string
+  /** The hybrid time of its newest write. */
+  readonly time: number
+}
+
+/** A live write to a register, record or log. */
+interface ValueWrite extends DetectorSide, Timed {
+  readonly paths: readonly string[]
+}
+
+/** The types whose content is compared. */
+export const comparedTypes: readonly number[] = [register.id, record.id, log.id, text.id]
+
+/** Whether a rule sends the values of an entry to its detector. */
+export function isWatched({ prefix, except }: ConflictRule, key: string): boolean {
+  // The tasks of a detector must not become its candidates. Other tasks are compared only if the prefix asks for them.
+  if (isSystemKey(key) || key.startsWith(taskPrefix + systemName)) return false
+  if (key.startsWith(taskPrefix) && !prefix.startsWith(taskPrefix)) return false
+  return key.startsWith(prefix) && !except.some((excluded) => key.startsWith(excluded))
+}
+
+/** Entries that are compared with each other: one entry, or all entries whose keys begin with `key`. */
+export interface Group {
+  readonly key: string
+  readonly isPrefix: boolean
+}
+
+export function groupOfKey(rule: ConflictRule, key: string): Group {
+  const { separator } = meaningSettings(rule)
+  const at = separator === undefined ? -1 : key.indexOf(separator, rule.prefix.length)
+  return at < 0 ? { key, isPrefix: false } : { key: key.slice(0, at) + (separator as string), isPrefix: true }
+}
+
+/** Collects the entries of one group, and keeps only the newest writes. */
+export class Candidates {
+  readonly #space: string
+  readonly #rule: ConflictRule
+  readonly #settings: MeaningSettings
+  #writes: readonly ValueWrite[] = []
+  #passagePairs: readonly CandidatePair[] = []
+
+  constructor(space: string, rule: ConflictRule) {
+    this.#space = space
+    this.#rule = rule
+    this.#settings = meaningSettings(rule)
+  }
+
+  add(entry: Entry): void {
+    if (!isWatched(this.#rule, entry.key)) return
+    const { window, fields } = this.#settings
+    const deltas = liveWrites(entry)
+    const writes = deltas.flatMap((delta) => valueWriteOf(entry.key, delta, fields) ?? [])
+    this.#writes = [...this.#writes, ...writes].sort(byTime).slice(-window)
+    const edits = deltas.filter((delta) => delta.writes.some(({ type }) => type === text.id)).slice(-window)
+    // One writer cannot contradict another, and then the document need not be loaded.
+    if (new Set(edits.map(({ origin, agent }) => `${origin} ${agent}`)).size < 2) return
+    const timeOf = ({ dots }: DetectorSide): number =>
+      edits.find((edit) => sameDot(edit, dots.at(-1) as Dot))?.time ?? 0
+    const pairs = passagesOf(entry, edits).flatMap(({ key, merged, sides }) => {
+      const statements = sides.map(({ agent, dots, text }) => ({ key, agent, dots, text }))
+      return pairsIn(statements.sort((a, b) => timeOf(a) - timeOf(b))).map(([older, newer]) => {
+        return { ...this.#pair(older, newer, timeOf(newer)), merged }
+      })
+    })
+    this.#passagePairs = [...this.#passagePairs, ...pairs].sort((a, b) => a.time - b.time).slice(-window * window)
+  }
+
+  /** The newest first. */
+  get pairs(): CandidatePair[] {
+    const valuePairs = pairsIn(this.#writes)
+      .filter(([older, newer]) => areIndependent(older, newer))
+      .map(([older, newer]) => this.#pair(older, newer, newer.time))
+    return [...valuePairs, ...this.#passagePairs].reverse().sort((a, b) => b.time - a.time)
+  }
+
+  #pair(older: DetectorSide, newer: DetectorSide, time: number): CandidatePair {
+    const plain = ({ key, agent, dots, text }: DetectorSide): DetectorSide => ({ key, agent, dots, text })
+    const id = reportedId(this.#space, this.#rule.name, [older.key, newer.key], [...older.dots, ...newer.dots])
+    return { id, sides: [plain(older), plain(newer)], time }
+  }
+}
+
+/** All pairs that differ in what they say, in the order of the list. */
+function pairsIn<Side extends DetectorSide>(sides: readonly Side[]): (readonly [Side, Side])[] {
+  return sides.flatMap((newer, at) =>
+    sides.slice(0, at).flatMap((older) => (older.text === newer.text ? [] : [[older, newer] as const])),
+  )
+}
+
+/** An agent that adds to its own entry is not second-guessed, unless it wrote one cell twice concurrently. */
+function areIndependent(a: ValueWrite, b: ValueWrite): boolean {
+  if (sameDot(a, b)) return false
+  return a.key !== b.key || a.agent !== b.agent || a.paths.some((path) => b.paths.includes(path))
+}
+
+/** Undefined if the write has no string in the compared fields. */
+function valueWriteOf(key: string, delta: Delta, fields: MeaningSettings['fields']): ValueWrite | undefined {
+  const isCompared = ({ type, path }: Put): boolean =>
+    type === record.id ? fields?.includes(namesIn(path)[0] ?? '') !== false : type === register.id || type === log.id
+  const cells = new Edits(delta).puts.filter(isCompared).map((put) => ({ ...put, value: valueIn(put.value) ?? null }))
+  if (!cells.some(({ value }) => hasString(value))) return undefined
+  const lines = cells.flatMap(({ type, path, value }) => {
+    const shown = typeof value === 'string' ? value : JSON.stringify(jsonOf(value))
+    if (type !== record.id) return [shown]
+    // An object in a record is stored as `{}` and its fields.
+    return isObject(value) ? [] : [`${namesIn(path).join('.')}: ${shown}`]
+  })
+  const { agent, time } = delta
+  const dot = plainDot(delta)
+  return { ...dot, time, key, agent, dots: [dot], text: lines.join('\n'), paths: cells.map(({ path }) => path) }
+}
+
+function hasString(value: Value): boolean {
+  if (typeof value !== 'object' || value === null) return typeof value === 'string'
+  return !(value instanceof Uint8Array) && Object.values(value).some((inner: Value) => hasString(inner))
+}

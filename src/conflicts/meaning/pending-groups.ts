@@ -1,0 +1,137 @@
+/**
+ * The groups of entries that have changed since a detector last looked at them. A group is stored in a local row, in
+ * the batch of the write that changed it, so a crash loses none. Any number of writes to a group make one row.
+ */
+import { digestOf } from '../../base/digest.ts'
+import { limits } from '../../base/limits.ts'
+import { Writer, type Reader } from '../../base/msgpack.ts'
+import type { Delta } from '../../crdt/delta.ts'
+import { hasDot } from '../../crdt/merge-cell.ts'
+import type { Replica } from '../../replica/replica.ts'
+import { localKey } from '../../replica/row-keys.ts'
+import type { MergedEntry } from '../../replica/space-observer.ts'
+import type { Space } from '../../replica/space.ts'
+import { meaning, meaningSettings } from '../rules/meaning.ts'
+import type { ConflictRule } from '../rules/rule.ts'
+import { comparedTypes, groupOfKey, isWatched } from './candidates.ts'
+
+const rowsName = 'detect/'
+export const pendingGroupPrefix: Uint8Array = localKey(rowsName)
+
+export interface PendingGroup {
+  readonly id: string
+  readonly rule: string
+  /** An entry of the group. */
+  readonly key: string
+  /** The hybrid time of the oldest write that has not been examined. */
+  since: number
+  /** Counts writes, so that an examination notices those that arrived while it ran. */
+  version: number
+}
+
+interface PendingGroupsConfig {
+  readonly space: Space
+  readonly replica: Replica
+  /** The detectors of this node. */
+  readonly detectors: ReadonlySet<string> | undefined
+  /** Called when a group becomes pending and none was before. */
+  notify(): void
+}
+
+export class PendingGroups {
+  readonly #config: PendingGroupsConfig
+  readonly #groups = new Map<string, PendingGroup>()
+  /** The rules whose detectors this node has. */
+  rules: readonly ConflictRule[] = []
+  /** The names of the rules whose detectors it lacks. */
+  notEvaluated: readonly string[] = []
+  /** Groups that found no room, and pairs on which a detector failed. */
+  missed: number = 0
+
+  constructor(config: PendingGroupsConfig) {
+    this.#config = config
+  }
+
+  useRules(all: readonly ConflictRule[]): void {
+    const rules = all.filter(({ kind }) => kind === meaning)
+    this.rules = rules.filter((rule) => this.#config.detectors?.has(meaningSettings(rule).detector))
+    this.notEvaluated = rules.filter((rule) => !this.rules.includes(rule)).map(({ name }) => name)
+  }
+
+  get size(): number {
+    return this.#groups.size
+  }
+
+  /** In the order in which they became pending or were postponed. */
+  all(): Iterable<PendingGroup> {
+    return this.#groups.values()
+  }
+
+  applied({ writes, time }: Delta): void {
+    if (this.rules.length === 0) return
+    for (const { key, type, value } of writes) {
+      if (value !== undefined && comparedTypes.includes(type)) this.#changed(key, time)
+    }
+  }
+
+  merged({ key, cells }: MergedEntry): void {
+    if (this.rules.length === 0) return
+    for (const { type, mine, merged } of cells) {
+      if (!comparedTypes.includes(type)) continue
+      for (const sibling of merged) if (!hasDot(mine, sibling)) this.#changed(key, sibling.time)
+    }
+  }
+
+  #changed(key: string, time: number): void {
+    for (const rule of this.rules) {
+      if (!isWatched(rule, key)) continue
+      const id = digestOf([rule.name, groupOfKey(rule, key).key])
+      const group = this.#groups.get(id)
+      if (group === undefined && this.#groups.size >= limits.pendingGroups) this.missed++
+      else if (group === undefined) this.#keep(this.#add({ id, rule: rule.name, key, since: time, version: 0 }))
+      else {
+        group.version++
+        if (time < group.since) this.#keep(Object.assign(group, { since: time }))
+      }
+    }
+  }
+
+  #add(group: PendingGroup): PendingGroup {
+    this.#groups.set(group.id, group)
+    if (this.#groups.size === 1) this.#config.notify()
+    return group
+  }
+
+  /** Moves a group behind all others, so that a hot key cannot starve them. */
+  postpone(group: PendingGroup): void {
+    if (this.#groups.delete(group.id)) this.#groups.set(group.id, group)
+  }
+
+  remove({ id }: PendingGroup): void {
+    this.#groups.delete(id)
+    this.#config.replica.keep(this.#rowKey(id), undefined)
+  }
+
+  clear(): void {
+    for (const group of this.all()) this.remove(group)
+  }
+
+  /** Loads one row when the node starts. */
+  load(reader: Reader): void {
+    this.#add({ id: reader.string(), rule: reader.string(), key: reader.string(), since: reader.uint(), version: 0 })
+  }
+
+  #keep({ id, rule, key, since }: PendingGroup): void {
+    const { space, replica } = this.#config
+    const row = new Writer(256)
+    row.string(space.name)
+    row.number(space.generation)
+    for (const field of [id, rule, key]) row.string(field)
+    row.number(since)
+    replica.keep(this.#rowKey(id), row.finish())
+  }
+
+  #rowKey(id: string): Uint8Array {
+    return localKey(`${rowsName}${this.#config.space.number}/${id}`)
+  }
+}

@@ -1,0 +1,71 @@
+/** Reads writes back from an entry or the log, with their full values. Cases keep only values up to 4 KiB. */
+import { limits } from '../../base/limits.ts'
+import type { Entry } from '../../crdt/change.ts'
+import type { Delta } from '../../crdt/delta.ts'
+import type { Dot } from '../../crdt/dot.ts'
+import { sameDot } from '../../crdt/merge-cell.ts'
+import { log } from '../../crdt/types/log.ts'
+import { text } from '../../crdt/types/text.ts'
+import type { BranchPart, Case } from '../record/case.ts'
+import { isEdit } from '../rules/document.ts'
+import { deltasBehind, type LiveCell, type Put } from '../rules/edits.ts'
+import { byTime } from '../rules/rule.ts'
+import type { SpaceView } from '../rules/space-view.ts'
+
+export type WriteSource = Pick<SpaceView, 'entry' | 'delta'>
+
+/** Cells of one type that are read from an entry. Untuned. */
+const maxCells = 4096
+
+function liveCells(entry: Entry): LiveCell[] {
+  const { key } = entry
+  return entry.types().flatMap((type) => {
+    const cells = entry.cells(type)
+    const newest = type === log.id ? cells.last?.(maxCells) : undefined
+    const live: LiveCell[] = []
+    for (const [path, siblings] of newest?.slice(-maxCells) ?? cells.all()) {
+      if (live.push({ key, type, path, siblings }) === maxCells) break
+    }
+    return live
+  })
+}
+
+/** The writes whose values an entry still holds, oldest first. Snapshots of a text are not writes of their author. */
+export function liveWrites(entry: Entry): readonly Delta[] {
+  const cells = liveCells(entry).filter((cell) => cell.type !== text.id || isEdit(cell as LiveCell & Put))
+  return deltasBehind(cells).toSorted(byTime)
+}
+
+/** A delta from the log, or else the part of it that is still live in these entries. */
+export function writeAt(source: WriteSource, dot: Dot, keys: readonly string[]): Delta | undefined {
+  const logged = source.delta(dot)
+  if (logged !== undefined) return logged
+  const cells = keys.flatMap((key) => liveCells(source.entry(key)))
+  return deltasBehind(cells.map((cell) => ({ ...cell, siblings: cell.siblings.filter((own) => sameDot(own, dot)) })))[0]
+}
+
+/**
+ * A case with the values that were too long to store, as far as the entries or the log still have them. The newest
+ * branches are restored first, up to `limits.restoredBytes` in total.
+ */
+export function withFullValues(source: WriteSource, stored: Case): Case {
+  let leftBytes: number = limits.restoredBytes
+  const restore = (dot: Dot, part: BranchPart): BranchPart => {
+    if (part.cutBytes === 0 || part.cutBytes > leftBytes) return part
+    const { key, type, path } = part
+    const live = source.entry(key).cells(type).get(path)
+    const { value } =
+      live.find((sibling) => sameDot(sibling, dot)) ??
+      source.delta(dot)?.writes.find((write) => write.key === key && write.type === type && write.path === path) ??
+      {}
+    if (value?.length !== part.cutBytes) return part
+    leftBytes -= value.length
+    return { ...part, value, cutBytes: 0 }
+  }
+  const restoreAll = (dot: Dot, parts: readonly BranchPart[]): BranchPart[] => parts.map((part) => restore(dot, part))
+  const branches = stored.branches.toReversed().map((branch) => {
+    return { ...branch, parts: restoreAll(branch, branch.parts), beside: restoreAll(branch, branch.beside) }
+  })
+  const ancestors = stored.ancestors.map((ancestor) => ({ ...ancestor, parts: restoreAll(ancestor, ancestor.parts) }))
+  return { ...stored, branches: branches.reverse(), ancestors }
+}

@@ -1,0 +1,191 @@
+/** Decisions, later writes and the default rules, on real nodes that are linked by WebSocket. */
+import { expect, test } from 'vitest'
+import { meetingOver, until } from '../../../test/node/conflicts/node-conflicts.test-kit.ts'
+import type { Conflict } from '../../conflicts/decide/evidence.ts'
+import type { RuleDeclaration } from '../../conflicts/rule-set.ts'
+import { openMemoryStore } from '../../store/memory-store.ts'
+import { openWsTransport } from '../../transport/ws.ts'
+import { defineSpace, type SpaceDefinition } from '../api/define-space.ts'
+import type { SpaceHandle } from '../api/space-handle.ts'
+import type { SkeinNode } from '../node.ts'
+import type { ConflictOptions } from './conflict-filter.ts'
+import { noEndpoints, type Endpoints, type ResolverBody } from './workflow-driver.ts'
+
+const { open } = meetingOver({
+  store: openMemoryStore,
+  transport: () => openWsTransport({ listen: ['ws://127.0.0.1:0'] }),
+})
+
+interface Pair {
+  readonly nodes: readonly [SkeinNode, SkeinNode]
+  readonly ada: SpaceHandle
+  readonly bob: SpaceHandle
+}
+
+/** Two linked nodes. What both write in one turn of the event loop is concurrent. */
+async function linked(definition?: SpaceDefinition, endpoints?: Endpoints): Promise<Pair> {
+  const first = await open('ada', [], endpoints)
+  const ada = first.space('s', definition)
+  const second = await open('bob', first.status().addresses, endpoints)
+  const pair = { nodes: [first, second] as const, ada, bob: second.space('s') }
+  ada.flag('ready').enable()
+  await synced(pair)
+  return pair
+}
+
+async function synced({ ada, bob }: Pair): Promise<void> {
+  await expect.poll(() => ada.status().root === bob.status().root).toBe(true)
+}
+
+const casesOn = (node: SkeinNode, filter: ConflictOptions = {}): Promise<Conflict[]> =>
+  Array.fromAsync(node.conflicts.list(filter))
+
+test('[M16] the policy keep-last never takes an order back from shipped', async () => {
+  const pair = await linked(
+    defineSpace({ rules: [{ rule: 'field' }], policies: [{ name: 'the newest order wins', settle: 'keep-last' }] }),
+  )
+  const { ada, bob, nodes } = pair
+  const keys = Array.from({ length: 40 }, (_, at) => `order-${at}`)
+  for (const key of keys) {
+    const arrived = ada.watch({ prefix: key, remote: true })
+    ada.record(key).set({ status: 'packed' })
+    bob.record(key).set({ status: 'labelled' })
+    for await (const _ of arrived) break
+    await ada.record(key).set({ status: 'shipped' }).reached({ peers: 1 })
+  }
+  for (const node of nodes) {
+    await expect.poll(async () => (await casesOn(node, { state: 'settled' })).length).toBe(keys.length)
+  }
+  await synced(pair)
+  expect(keys.map((key) => bob.record(key).get().value)).toEqual(keys.map(() => ({ status: 'shipped' })))
+})
+
+test('[M16] neither a slow resolver nor a stale decision reverts a correction or a deletion', async () => {
+  const corrected = Promise.withResolvers<void>()
+  let asked = 0
+  let answered = 0
+  const call = async ({ conflict }: ResolverBody): Promise<unknown> => {
+    asked++
+    await corrected.promise
+    answered++
+    return { choice: { kind: 'pick', branch: conflict.branches[0]?.dot }, confidence: 1 }
+  }
+  const policies = [{ name: 'model', settle: 'accept', resolver: 'model' }] as const
+  const pair = await linked(defineSpace({ rules: [{ rule: 'field' }], policies }), {
+    ...noEndpoints,
+    resolvers: new Map([['model', { kind: 'function', call }]]),
+  })
+  const { ada, bob, nodes } = pair
+  for (const key of ['corrected', 'deleted']) {
+    ada.record(key).set({ iban: 'old-1' })
+    bob.record(key).set({ iban: 'old-2' })
+  }
+  await until(() => asked >= 2 || undefined, 60_000)
+  await synced(pair)
+  const seen = await casesOn(nodes[0])
+  ada.record('corrected').set({ iban: 'right' })
+  ada.delete('deleted')
+  for (const { id, revision, branches } of seen) {
+    const choice = { kind: 'pick', branch: (branches[0] as Conflict['branches'][number]).dot } as const
+    expect(() => nodes[0].conflicts.resolve(id, { revision, choice })).toThrow(
+      expect.objectContaining({ code: 'conflict_changed' }),
+    )
+  }
+  corrected.resolve()
+  await until(() => answered >= 2 || undefined)
+  for (const node of nodes) await expect.poll(() => casesOn(node)).toEqual([])
+  await synced(pair)
+  expect(seen).toHaveLength(2)
+  expect(bob.record('corrected').get().value).toEqual({ iban: 'right' })
+  expect(bob.has('deleted')).toBe(false)
+})
+
+/** One lost update of each kind, and concurrent writes that lose nothing. */
+async function loseUpdates(pair: Pair): Promise<void> {
+  const { ada, bob } = pair
+  ada.record('deleted').set({ a: 1 })
+  for (const key of ['passage', 'appended']) ada.text(key).insert(0, 'Deploy on Monday.')
+  await synced(pair)
+  ada.delete('deleted')
+  bob.record('deleted').set({ a: 2 })
+  for (const space of [ada, bob]) {
+    const { agent } = space
+    space.record('field').set({ owner: agent, city: agent })
+    space.claim('claimed').acquire(60_000)
+    space.text('passage').replace('Monday', agent)
+    space.text('appended').replace('', agent)
+    space.record('apart').set({ [agent]: true, same: 1 })
+    space.counter('count').incr(1)
+    space.record('seen/internal').set({ by: agent })
+  }
+  await synced(pair)
+}
+
+test('[M18] a space without rules flags lost updates at low severity, and blocks no write', async () => {
+  const pair = await linked()
+  await loseUpdates(pair)
+  for (const node of pair.nodes) {
+    const found = (await casesOn(node)).map(({ kind, keys, severity }) => `${kind} ${keys.join()} ${severity}`)
+    expect(found.sort()).toEqual(['claim claimed low', 'delete deleted low', 'field field low', 'text passage low'])
+    expect(await casesOn(node, { for: 'people' })).toEqual([])
+  }
+  const [conflict] = await casesOn(pair.nodes[0], { rule: 'field' })
+  expect(conflict?.differences.map(({ current }) => current.length)).toEqual([2, 2])
+  expect(pair.ada.record('field').set({ owner: 'cyd' }).changed).toBe(true)
+})
+
+test('[M18] an empty list of rules turns the default rules off', async () => {
+  const pair = await linked(defineSpace({ rules: [] }))
+  await loseUpdates(pair)
+  expect(await casesOn(pair.nodes[0], { state: 'all' })).toEqual([])
+})
+
+test('[M18] a hot key has at most one open case, which closes when the writers are done', async () => {
+  const pair = await linked()
+  const { ada, bob, nodes } = pair
+  let maxOpen = 0
+  for (let round = 0; round < 300; round++) {
+    for (const [at, space] of [ada, bob].entries()) space.record('hot').set({ [`f${round % 5}`]: `${at} ${round}` })
+    maxOpen = Math.max(maxOpen, (await casesOn(nodes[0])).length)
+  }
+  await synced(pair)
+  expect(maxOpen).toBe(1)
+  ada.record('hot').replace({ done: true })
+  for (const node of nodes) await expect.poll(() => casesOn(node)).toEqual([])
+})
+
+test('[M19] a case that blocks writes goes to people, unless a policy will decide it', async () => {
+  const exclusive: RuleDeclaration = { rule: 'exclusive', field: 'status', values: [['done', 'cancelled']] }
+  const policies = [{ name: 'later', settle: 'keep-last', prefix: 'policy', afterMs: 3_600_000 }] as const
+  const pair = await linked(defineSpace({ rules: [exclusive], policies }))
+  for (const key of ['policy', 'unattended']) {
+    pair.ada.record(key).set({ status: 'done' })
+    pair.bob.record(key).set({ status: 'cancelled' })
+  }
+  await synced(pair)
+  expect(await casesOn(pair.nodes[0], { for: 'people' })).toMatchObject([{ keys: ['unattended'], isEscalated: true }])
+  expect(await casesOn(pair.nodes[0], { for: 'others' })).toMatchObject([{ keys: ['policy'], isEscalated: false }])
+})
+
+test('[M16] a pick that is concurrent with a purge does not bring back the purged value', async () => {
+  const pair = await linked()
+  const { ada, bob, nodes } = pair
+  ada.record('k').set({ state: 0, card: 'secret' })
+  await synced(pair)
+  ada.record('k').set({ state: 1 })
+  bob.record('k').set({ state: 2, card: 'other' })
+  await expect.poll(async () => (await casesOn(nodes[1])).length).toBe(1)
+  await synced(pair)
+  const [{ id, revision, branches }] = (await casesOn(nodes[1])) as [Conflict]
+  const branch = branches.find(({ did }) => did[0]?.value === 1)?.dot as never
+  const purged = ada.purge('k')
+  nodes[1].conflicts.resolve(id, { revision, choice: { kind: 'pick', branch }, agent: 'bob' })
+  await purged
+  await expect.poll(() => [ada, bob].map((space) => space.record('k').get().exists)).toEqual([false, false])
+  await synced(pair)
+})
+
+test('a writer cannot avoid the rules by using the name of a policy', async () => {
+  const { ada } = await linked()
+  expect(() => ada.as({ agent: 'policy:evidence' }).record('k').set({ a: 1 })).toThrow(/reserved for Skein/)
+})

@@ -1,0 +1,25 @@
+/** The arguments of `conflicts.raise`, which are the same in the library, over HTTP and on the stream. */
+import { limits } from '../../base/limits.ts'
+import { listOf, object, oneOf, text, type ValueOf } from '../../base/schema.ts'
+import { dot } from '../../conflicts/record/choice.ts'
+import { severities } from '../../conflicts/rules/rule.ts'
+
+export const raiseFields = {
+  space: text,
+  keys: {
+    ...listOf(text),
+    minItems: 1,
+    maxItems: limits.raisedKeys,
+    description: 'The entries that contradict each other.',
+  },
+  'dots?': {
+    ...listOf(dot),
+    minItems: 1,
+    maxItems: limits.caseBranches,
+    description: 'The writes that contradict each other. By default, the newest live writes of each entry.',
+  },
+  reason: { ...text, minLength: 1, description: 'Why they contradict each other.' },
+  'severity?': oneOf(severities, '`medium` by default.'),
+}
+export const raiseSchema = object(raiseFields)
+export interface RaiseArguments extends ValueOf<typeof raiseSchema> {}

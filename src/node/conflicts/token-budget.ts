@@ -1,0 +1,67 @@
+/**
+ * The daily spending limit of one node for one model. Each call reserves its worst case in a local row, and begins only
+ * when that row is durable. So neither concurrent calls nor a crash can exceed the limit.
+ *
+ * The replicated budget type is not used: it belongs to one space, where every agent with write access could refill it.
+ */
+import { digestOf } from '../../base/digest.ts'
+import { encodeValue, valueIn } from '../../base/msgpack.ts'
+import { listIn } from '../../base/value.ts'
+import { localKey } from '../../replica/row-keys.ts'
+import { RejectedForGood } from '../outgoing/endpoint.ts'
+
+const dayMs = 86_400_000
+
+/** The call does not fit into what is left of the day's tokens, and was not made. */
+export class BudgetExhausted extends Error {}
+
+export interface BudgetHost {
+  now(): number
+  get(key: Uint8Array): Uint8Array | undefined
+  /** Resolves when the row is as durable as the store allows. */
+  keep(key: Uint8Array, value: Uint8Array): Promise<void>
+}
+
+export class TokenBudget {
+  readonly #host: BudgetHost
+  readonly #model: string
+  readonly #tokensPerDay: number
+  readonly #rowKey: Uint8Array
+  #day: number
+  #spentTokens: number
+
+  constructor(host: BudgetHost, model: string, tokensPerDay: number) {
+    this.#host = host
+    this.#model = model
+    this.#tokensPerDay = tokensPerDay
+    this.#rowKey = localKey(`tokens/${digestOf(model)}`)
+    const row = host.get(this.#rowKey)
+    const [day = 0, spentTokens = 0] = listIn(row && valueIn(row))
+    this.#day = Number(day)
+    this.#spentTokens = Number(spentTokens)
+  }
+
+  /** Returns a function that replaces the reservation by the tokens that the call used. Throws `BudgetExhausted`. */
+  async reserve(tokens: number): Promise<(usedTokens: number) => void> {
+    const limit = this.#tokensPerDay
+    if (tokens > limit) throw new RejectedForGood(`the call may take ${tokens} tokens, but tokensPerDay is ${limit}`)
+    // A clock that goes back does not begin a new day.
+    const day = Math.max(this.#day, Math.floor(this.#host.now() / dayMs))
+    if (day > this.#day) this.#spentTokens = 0
+    this.#day = day
+    if (this.#spentTokens + tokens > limit) {
+      const spent = `${this.#spentTokens} of ${limit} tokens for ${this.#model} are spent today`
+      throw new BudgetExhausted(`${spent}, and the call may take ${tokens}`)
+    }
+    await this.#spend(tokens)
+    return (usedTokens) => {
+      // If the row cannot be written, the reservation stands.
+      if (day === this.#day) this.#spend(Math.min(usedTokens, limit) - tokens).catch(() => undefined)
+    }
+  }
+
+  async #spend(tokens: number): Promise<void> {
+    this.#spentTokens += tokens
+    await this.#host.keep(this.#rowKey, encodeValue([this.#day, this.#spentTokens]))
+  }
+}

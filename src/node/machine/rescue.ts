@@ -1,0 +1,115 @@
+/**
+ * Scans the rows of a space that another node has deleted, and stores the values that the deleter had not seen in a case
+ * (conflicts/record/rescued.ts). It writes one batch of values at a time, and waits until that is stored. The rows stay until the scan has
+ * ended, so after a crash it starts again, and skips what is rescued already.
+ */
+import { SkeinError } from '../../base/errors.ts'
+import type { Row, RowReader } from '../../base/rows.ts'
+import { none } from '../../base/short-lists.ts'
+import { rescue, takeBatch, unseenValues, type RescuedValue } from '../../conflicts/record/rescued.ts'
+import { nodeOf } from '../../crdt/dot.ts'
+import type { Replica } from '../../replica/replica.ts'
+import { entryKeyOf } from '../../replica/row-keys.ts'
+import type { Space } from '../../replica/space.ts'
+import type { Input, Output } from './input-output.ts'
+
+/** The scan number of the rescue. Expiry has 0, and anti-entropy counts from 1. */
+export const rescueScan = -1
+/** How long a node leaves the rescue to the nodes that wrote the values, so that not every holder stores a copy. Untuned. */
+const graceMs = 2_000
+const retryMs = 5_000
+
+interface Scan {
+  readonly space: Space
+  /** The next step waits until this batch is stored. */
+  batch: number
+  state: 'new' | 'reading' | { readonly values: Iterator<RescuedValue>; readonly isLast: boolean }
+}
+
+export class Rescue {
+  readonly #replica: Replica
+  readonly #startMs = new Map<Space, number>()
+  #scan: Scan | undefined
+
+  constructor(replica: Replica) {
+    this.#replica = replica
+  }
+
+  /** A scan in progress needs no timer: the store wakes the machine. */
+  get wakeAt(): number {
+    return this.#scan !== undefined || this.#startMs.size === 0 ? Infinity : Math.min(...this.#startMs.values())
+  }
+
+  step(nowMs: number, wallMs: number): readonly Output[] {
+    if (this.#replica.deletions.unrescued.size === 0) return none
+    const scan = (this.#scan ??= this.#next(nowMs))
+    if (scan === undefined || scan.state === 'reading' || this.#replica.storedBatch < scan.batch) return none
+    const { space, state } = scan
+    const more = { kind: 'more', scan: rescueScan } as const
+    if (state === 'new') {
+      scan.state = 'reading'
+      return [{ kind: 'scan', scan: rescueScan, space: space.number, rows: 'entry' }, more]
+    }
+    try {
+      for (let values = takeBatch(state.values); values.length > 0; values = takeBatch(state.values)) {
+        rescue(this.#replica, space, values, wallMs)
+        scan.batch = this.#lastBatch
+        if (this.#replica.storedBatch < scan.batch) return none
+      }
+    } catch (error) {
+      if (!(error instanceof SkeinError)) throw error
+      return this.#retry(space, error, nowMs)
+    }
+    scan.state = 'reading'
+    if (!state.isLast) return [more]
+    this.#scan = undefined
+    this.#startMs.delete(space)
+    this.#replica.deletions.rescued(space)
+    return [
+      { kind: 'end-scan', scan: rescueScan },
+      { kind: 'event', event: { kind: 'rescued', space: space.name } },
+    ]
+  }
+
+  page(input: Input & { readonly kind: 'page' | 'page-failed' }, nowMs: number): readonly Output[] {
+    const scan = this.#scan
+    if (scan === undefined) return none
+    if (input.kind === 'page-failed') return this.#retry(scan.space, new SkeinError('store_damaged', input.why), nowMs)
+    scan.state = { values: valuesIn(scan.space, input.rows, input.snapshot), isLast: input.done }
+    return none
+  }
+
+  /** The batch that has all changes so far. */
+  get #lastBatch(): number {
+    return this.#replica.batch - (this.#replica.dirty ? 0 : 1)
+  }
+
+  #next(nowMs: number): Scan | undefined {
+    const node = nodeOf(this.#replica.origin)
+    for (const space of this.#replica.deletions.unrescued) {
+      if (!this.#startMs.has(space)) this.#startMs.set(space, nowMs + (hasUnseenWrites(space, node) ? 0 : graceMs))
+      if ((this.#startMs.get(space) as number) <= nowMs) return { space, batch: this.#lastBatch, state: 'new' }
+    }
+    return undefined
+  }
+
+  #retry(space: Space, { code, message }: SkeinError, nowMs: number): readonly Output[] {
+    this.#scan = undefined
+    this.#startMs.set(space, nowMs + retryMs)
+    const reason = `rescuing writes from the deleted space ${space.name} failed, and is retried: ${message}`
+    const end = { kind: 'end-scan', scan: rescueScan } as const
+    return code === 'busy' ? [end] : [end, { kind: 'event', event: { kind: 'failed', code, reason } }]
+  }
+}
+
+function hasUnseenWrites({ vector, deletion }: Space, node: string): boolean {
+  return [...vector].some(([origin, seq]) => nodeOf(origin) === node && seq > (deletion?.seen.get(origin) ?? 0))
+}
+
+function* valuesIn(space: Space, rows: readonly Row[], snapshot: RowReader): Generator<RescuedValue, void, void> {
+  for (const [rowKey, row] of rows) {
+    const entry = space.entries.fromRow(entryKeyOf(rowKey), row, snapshot)
+    yield* unseenValues(entry, space.deletion?.seen ?? new Map())
+    entry.release()
+  }
+}

@@ -1,0 +1,268 @@
+/**
+ * The secondary indexes of one space. Every change of a cell updates them, in the batch of the entry. A catalog row
+ * lists them with the progress of their scans, and with the Merkle root of the space: if the root differs when the
+ * indexes are defined, a version without indexes has written in between, and they are rebuilt.
+ *
+ * The driver does what needs a range scan: see `nextScan` and `obsolete`.
+ */
+import { equalBytes } from '../base/bytes.ts'
+import { SkeinError } from '../base/errors.ts'
+import { encodeValue, valueIn } from '../base/msgpack.ts'
+import type { RowRange, RowSink } from '../base/rows.ts'
+import { none } from '../base/short-lists.ts'
+import type { StoredEntry } from './entry.ts'
+import { prefixRange } from './row-keys.ts'
+import { SecondaryIndex, indexKey, type IndexDefinition, type TermsChange } from './secondary-index.ts'
+import type { Space } from './space.ts'
+import type { StoredSibling } from './page.ts'
+import { isSystemKey } from './system-keys.ts'
+
+/** Called in the middle of a change, so it must not ask the space for an entry. */
+export interface IndexObserver {
+  /** A part of an entry was changed or scanned, and has terms now or had some before. */
+  indexed(index: SecondaryIndex, key: string, change: TermsChange, isScanned: boolean): void
+  /** An entry was created, or lost its last cell. */
+  existenceChanged(key: string): void
+  /** A scan of the index has finished. */
+  built(index: SecondaryIndex): void
+  /** There is work for the driver. */
+  scanNeeded(): void
+  /** The observer has not processed all calls yet. If the node stops now, all entries are scanned again. */
+  readonly hasBacklog: boolean
+}
+
+/** A pass over the entries under `prefix` whose keys follow `after`. The driver lists them in key order. */
+export interface IndexScan {
+  readonly prefix: string
+  readonly after: string
+  /** Returns false if the scan is obsolete. The driver then asks for the next scan. */
+  visit(key: string): boolean
+  finish(): void
+}
+
+type CatalogItem = readonly [signature: string, number: number, isBuilt: boolean, cursor: string | null]
+type Catalog = readonly [
+  root: Uint8Array,
+  nextNumber: number,
+  dropped: readonly number[],
+  items: readonly CatalogItem[],
+]
+
+interface ChangedEntry {
+  readonly wasEmpty: boolean
+  readonly cells: Set<string>
+}
+
+export class SpaceIndexes {
+  readonly #space: Space
+  #indexes: readonly SecondaryIndex[] = none
+  #observer: IndexObserver | undefined
+  /** The last key that the scan of an index has visited. An index without a scan is not listed. */
+  readonly #scans = new Map<SecondaryIndex, { cursor: string }>()
+  /** Numbers of indexes whose rows must be removed. */
+  #dropped: number[] = []
+  #nextNumber = 1
+  /** Whether the catalog row exists, or will with the next batch. */
+  #hasCatalog = false
+  readonly #changed = new Map<StoredEntry, ChangedEntry>()
+  /** The indexes of each batch that is not stored yet, oldest first. */
+  readonly #taken: (readonly SecondaryIndex[])[] = []
+
+  constructor(space: Space) {
+    this.#space = space
+  }
+
+  find(signature: string): SecondaryIndex | undefined {
+    return this.#indexes.find(({ definition }) => definition.signature === signature)
+  }
+
+  /**
+   * Sets the indexes of the space. Those that exist are kept, new ones are built, and the others are dropped. After a
+   * start, call this before the space changes; otherwise all are rebuilt. `isEmpty`: the space has only system entries.
+   */
+  define(definitions: readonly IndexDefinition[], observer: IndexObserver, isEmpty: boolean): void {
+    if (this.#observer === undefined) this.#load(definitions)
+    this.#observer = observer
+    const before = this.#indexes
+    this.#indexes = definitions.map(
+      (definition) => this.find(definition.signature) ?? this.#create(definition, isEmpty),
+    )
+    for (const index of before) if (!this.#indexes.includes(index)) this.#drop(index)
+  }
+
+  #load(definitions: readonly IndexDefinition[]): void {
+    const { rows, number: space } = this.#space
+    const row = rows.get(indexKey(space, 0))
+    const catalog = row && valueIn(row)
+    if (!Array.isArray(catalog)) return
+    const [root, nextNumber, dropped, items] = catalog as unknown as Catalog
+    const isCurrent = equalBytes(root, this.#root())
+    this.#hasCatalog = true
+    this.#nextNumber = nextNumber
+    this.#dropped = [...dropped]
+    for (const [signature, number, isBuilt, cursor] of items) {
+      const definition = definitions.find((candidate) => candidate.signature === signature)
+      if (definition === undefined || !isCurrent) {
+        this.#dropped.push(number)
+        continue
+      }
+      const index = new SecondaryIndex(space, number, definition, rows)
+      index.isBuilt = isBuilt
+      if (cursor !== null) this.#scans.set(index, { cursor })
+      this.#indexes = [...this.#indexes, index]
+    }
+  }
+
+  #root(): Uint8Array {
+    return encodeValue([...this.#space.tree.root])
+  }
+
+  #create(definition: IndexDefinition, isEmpty: boolean): SecondaryIndex {
+    const index = new SecondaryIndex(this.#space.number, this.#nextNumber++, definition, this.#space.rows)
+    index.isBuilt = isEmpty
+    if (!isEmpty) this.#scans.set(index, { cursor: '' })
+    this.#hasCatalog = true
+    this.#space.touch()
+    return index
+  }
+
+  #drop(index: SecondaryIndex): void {
+    this.#scans.delete(index)
+    this.#dropped.push(index.number)
+    this.#space.touch()
+  }
+
+  /** Discards all indexes and builds them again, because their rows or those of the entries are damaged. */
+  rebuild(): void {
+    if (this.#indexes.length === 0) return
+    for (const index of this.#indexes) this.#drop(index)
+    this.#indexes = this.#indexes.map(({ definition }) => this.#create(definition, false))
+    this.#observer?.scanNeeded()
+  }
+
+  /** Reports every entry to the observer again. The indexes remain usable. */
+  rescan(): void {
+    for (const index of this.#indexes) this.#scans.set(index, { cursor: '' })
+    this.#space.touch()
+    this.#observer?.scanNeeded()
+  }
+
+  /** Call this before a cell changes, and `update` when the change is complete. */
+  cellChanging(entry: StoredEntry, cell: string): void {
+    if (this.#indexes.length === 0 || isSystemKey(entry.key)) return
+    const changed = this.#changed.get(entry)
+    if (changed === undefined) this.#changed.set(entry, { wasEmpty: entry.empty, cells: new Set([cell]) })
+    else changed.cells.add(cell)
+  }
+
+  update(): void {
+    if (this.#changed.size === 0) return
+    this.guarded(() => {
+      for (const [entry, { wasEmpty, cells }] of this.#changed) {
+        for (const index of this.#indexes) this.#index(index, entry, cells, false)
+        if (entry.empty !== wasEmpty) this.#observer?.existenceChanged(entry.key)
+      }
+    })
+    this.#changed.clear()
+  }
+
+  /** Runs work that reads indexes. If it meets a damaged row, they are rebuilt and the result is undefined. */
+  guarded<T>(work: () => T): T | undefined {
+    try {
+      return work()
+    } catch (error) {
+      if (!(error instanceof SkeinError)) throw error
+      this.rebuild()
+      return undefined
+    }
+  }
+
+  #index(index: SecondaryIndex, entry: StoredEntry, cells: Iterable<string>, isScanned: boolean): void {
+    const { definition } = index
+    if (!entry.key.startsWith(definition.prefix)) return
+    for (const part of indexedParts(definition, cells)) {
+      const change = index.update(entry, part, false)
+      if (change.before.length + change.after.length > 0) this.#observer?.indexed(index, entry.key, change, isScanned)
+    }
+  }
+
+  /** Removes the terms that definitions have carried over from earlier states of an entry, because it was purged. */
+  forget(key: string): void {
+    const covering = this.#indexes.filter(({ definition }) => key.startsWith(definition.prefix))
+    if (covering.length === 0 || isSystemKey(key)) return
+    const entry = this.#space.entry(key)
+    this.guarded(() => covering.forEach((index) => index.update(entry, '', true)))
+    this.#space.touch()
+  }
+
+  /** The next scan that the driver must run, if there is one. Changes during a scan are indexed as usual. */
+  nextScan(): IndexScan | undefined {
+    const [next] = this.#scans
+    if (next === undefined) return undefined
+    const [index, progress] = next
+    const isCurrent = (): boolean => this.#scans.get(index) === progress && !this.#space.deleted
+    return {
+      prefix: index.definition.prefix,
+      after: progress.cursor,
+      visit: (key) => {
+        if (!isCurrent()) return false
+        if (isSystemKey(key)) return true
+        const entry = this.#space.entry(key)
+        const cells = Array.from(entry.cellsFrom(''), ([sibling]) => (sibling as StoredSibling).name)
+        this.guarded(() => this.#index(index, entry, cells, true))
+        progress.cursor = key
+        this.#space.touch()
+        return true
+      },
+      finish: () => {
+        if (!isCurrent()) return
+        this.#scans.delete(index)
+        index.isBuilt = true
+        this.#observer?.built(index)
+        this.#space.touch()
+      },
+    }
+  }
+
+  /**
+   * The rows of a dropped index, if there is one. Once the present batch is stored, the driver removes them, and then
+   * calls `removed`.
+   */
+  obsolete(): { readonly rows: RowRange; removed(): void } | undefined {
+    const [number] = this.#dropped
+    if (number === undefined) return undefined
+    const removed = (): void => {
+      this.#dropped = this.#dropped.filter((other) => other !== number)
+      this.#space.touch()
+    }
+    return { rows: prefixRange(indexKey(this.#space.number, number)), removed }
+  }
+
+  flush(sink: RowSink): void {
+    this.#taken.push(this.#indexes)
+    if (!this.#hasCatalog) return
+    for (const index of this.#indexes) index.flush(sink)
+    const items = this.#indexes.map((index): CatalogItem => {
+      const cursor = this.#observer?.hasBacklog === true ? '' : (this.#scans.get(index)?.cursor ?? null)
+      return [index.definition.signature, index.number, index.isBuilt, cursor]
+    })
+    const catalog: Catalog = [this.#root(), this.#nextNumber, this.#dropped, items]
+    this.#hasCatalog = items.length + this.#dropped.length > 0
+    if (this.#hasCatalog) sink.put(indexKey(this.#space.number, 0), encodeValue(catalog))
+    else sink.del(indexKey(this.#space.number, 0))
+  }
+
+  stored(): void {
+    for (const index of this.#taken.shift() ?? none) index.stored()
+  }
+}
+
+/** The parts of an entry that these cells belong to. */
+export function indexedParts(definition: IndexDefinition, cells: Iterable<string>): Set<string> {
+  const parts = new Set<string>()
+  for (const cell of cells) {
+    const part = definition.partOf(cell)
+    if (part !== undefined) parts.add(part)
+  }
+  return parts
+}
