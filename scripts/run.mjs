@@ -47,6 +47,8 @@ const forStart = [
   'zod',
   '@automerge/automerge',
 ]
+/** Common options of vitest whose value is a separate word, and no path. */
+const optionsWithValue = ['-t', '--testNamePattern', '--reporter', '--maxWorkers', '--bail']
 /** npm tells the cause first and its own manual after it. */
 const npmLinesShown = 15
 /** How often to look whether another process has finished installing. A guess. */
@@ -69,20 +71,20 @@ const checks = [
   // What the bench compares with has packages of its own, which only the bench installs.
   {
     title: 'peers',
-    command: ['tsc', '--noEmit', '-p', 'bench/convergence/peers'],
-    needs: 'bench/convergence/peers/node_modules/.skein-lock',
+    command: ['tsc', '--noEmit', '-p', 'bench/convergence/competitors'],
+    needs: 'bench/convergence/competitors/node_modules/.skein-lock',
   },
   {
     title: 'engines',
-    command: ['tsc', '--noEmit', '-p', 'bench/effects/peers'],
-    needs: 'bench/effects/peers/node_modules/.skein-lock',
+    command: ['tsc', '--noEmit', '-p', 'bench/tasks/effects/competitors'],
+    needs: 'bench/tasks/effects/competitors/node_modules/.skein-lock',
   },
   {
     title: 'savers',
-    command: ['tsc', '--noEmit', '-p', 'bench/checkpoints/peers'],
-    needs: 'bench/checkpoints/peers/node_modules/.skein-lock',
+    command: ['tsc', '--noEmit', '-p', 'bench/integrations/checkpoints/competitors'],
+    needs: 'bench/integrations/checkpoints/competitors/node_modules/.skein-lock',
   },
-  { title: 'tidy', command: ['vitest', 'run', 'test/tidy.test.ts'] },
+  { title: 'architecture', command: ['vitest', 'run', 'test/repo/architecture/', 'test/repo/manifests.test.ts'] },
   { title: 'knip', command: ['knip', '--no-config-hints'] },
 ]
 
@@ -103,84 +105,15 @@ const tasks = {
     says: 'run a node (`up`, with its options), or the command that is named',
     run: (args) => pass(['bin/skein.js', ...(isForUp(args) ? ['up'] : []), ...args]),
   },
-  test: { says: 'the quick tests, and the long ones of what you have changed; or those at a path', run: test },
-  'test:slow': {
-    says: 'the other tests',
-    run: (args) => pass(['vitest', 'run', '--project', 'slow', '--project', 'long', ...args]),
+  test: { says: 'run the core tests, or the test files whose path is given', run: test },
+  'test:all': { says: 'run every test file', run: (args) => passWithCache(['vitest', 'run', ...args]) },
+  'test:suite': {
+    says: 'run a long suite, or list them',
+    run: (args) => passWithCache(['scripts/test/run-suite.ts', ...args]),
   },
-  'test:all': { says: 'both', run: (args) => pass(['vitest', 'run', ...args]) },
   check: { says: checks.map((step) => step.title).join(', '), run: check },
-  crash: { says: 'kill real processes and look at what survived', run: (args) => pass(['test/crash/run.ts', ...args]) },
-  upgrade: {
-    says: 'a fleet of the earlier version is upgraded node by node under load, and one node goes back',
-    run: (args) => pass(['test/upgrade/run.ts', ...args]),
-  },
-  'test:cluster': {
-    says: 'real fleets under faults, judged from outside',
-    run: (args) => pass(['test/cluster/run.ts', ...args]),
-  },
-  chaos: {
-    says: 'reconcilers and their provider are killed and lie; then all must be as it is wanted. With --agents: agents as files',
-    run: (args) => pass([args.includes('--agents') ? 'test/chaos/agents.ts' : 'test/chaos/run.ts', ...args]),
-  },
-  doors: {
-    says: 'programs write to the common memory through every door, while nodes are killed; then every door must find every fact',
-    run: (args) => pass(['test/doors/run.ts', ...args]),
-  },
-  hostile: {
-    says: 'one agent attacks a real node; others must hardly notice',
-    run: (args) => pass(['test/hostile/run.ts', ...args]),
-  },
-  night: {
-    says: 'a bad night on five nodes with ten paid agents: every node must tell what is wrong, who is hurt and what to do',
-    run: (args) => pass(['test/night/run.ts', ...args]),
-  },
-  hire: {
-    says: 'customers buy agents on two nodes, with a power cut, deaths, double payments, disputes, hostile tasks and lost events',
-    run: (args) => pass(['test/hire/run.ts', ...args]),
-  },
-  outside: {
-    says: 'three agents with things that OpenTofu makes, which are changed by hand, replaced and deleted, while programs are killed',
-    run: (args) => pass(['test/outside/run.ts', ...args]),
-  },
-  repository: {
-    says: 'coding agents share the issues of a repository, with kills and a cut',
-    run: (args) => pass(['test/repository/run.ts', ...args]),
-  },
-  sim: { says: 'whole fleets in virtual time, from seeds', run: (args) => pass(['test/sim/run.ts', ...args]) },
-  mutants: {
-    says: 'break the code on purpose; the tests must notice',
-    run: (args) => pass(['test/mutants/run.ts', ...args]),
-  },
-  fuzz: { says: 'feed every decoder what nobody wrote', run: (args) => pass(['test/fuzz/run.ts', ...args]) },
-  model: { says: 'explore the protocol in the small', run: (args) => pass(['test/model/run.ts', ...args]) },
-  histories: {
-    says: 'conflicts of 10,000 random histories, or as many as are said, against a naive oracle; then the first seed',
-    run: ([count = '10000', from = '1']) => {
-      Object.assign(process.env, { SKEIN_HISTORIES: count, SKEIN_FROM: from })
-      return pass(['vitest', 'run', 'src/conflicts/conflicts-oracle.test.ts'])
-    },
-  },
-  suites: {
-    says: 'tests of others: Yjs, Automerge, MCP, requests and clients from the OpenAPI document, agent frameworks; or only those that are named',
-    run: (args) => pass(['test/suites/run.ts', ...args]),
-  },
-  listings: {
-    says: '1,000 rounds of listings, or as many as are said, of nodes that are written to and killed',
-    run: ([rounds = '1000']) => {
-      process.env['SKEIN_ROUNDS'] = rounds
-      return pass(['vitest', 'run', 'test/listings.test.ts'])
-    },
-  },
-  agents: {
-    says: 'three agents from three worlds share their work: the example in examples/agents',
-    run: () => pass(['examples/agents/start.ts']),
-  },
-  bench: { says: 'measure', run: (args) => pass(['bench/run.ts', ...args]) },
-  site: {
-    says: 'build the site from docs/, in a folder that may be named',
-    run: (args) => pass(['site/build.ts', ...args]),
-  },
+  bench: { says: 'measure', run: (args) => pass(['bench/harness/run.ts', ...args]) },
+  docs: { says: 'regenerate the reference tables; `site [DIR]` builds the web site instead', run: docs },
   build: { says: 'compile src, and fill the dist of each package', run: build },
   release: {
     says: 'with --dry-run: build all that a release has, and install each part on a bare system',
@@ -386,16 +319,25 @@ async function pass(/** @type {string[]} */ command) {
   return code
 }
 
-/** The long tests of a file run where it differs from `origin/main`, committed or not. CI runs all. */
-async function test(/** @type {string[]} */ args) {
-  if (args.some((arg) => !arg.startsWith('-'))) return pass(['vitest', 'run', ...args])
-  const code = await pass(['vitest', 'run', '--project', 'fast', ...args])
-  const git = (/** @type {string[]} */ ...words) => spawnSync('git', words, { cwd: root, encoding: 'utf8' })
-  const base = git('rev-parse', '--verify', '--quiet', 'origin/main').status === 0 ? 'origin/main' : 'HEAD'
-  const isSame = git('diff', '--quiet', base).status === 0 && git('ls-files', '-o', '--exclude-standard').stdout === ''
-  if (code !== 0 || isSame) return code
-  process.stdout.write(`The long tests of what differs from ${base}:\n`)
-  return pass(['vitest', 'run', '--project', 'long', '--changed', base, '--passWithNoTests', ...args])
+/**
+ * Runs a command of the test tooling. All its processes share a compile cache, which halves their start-up time.
+ */
+function passWithCache(/** @type {string[]} */ command) {
+  process.env['NODE_COMPILE_CACHE'] ??= at('node_modules', '.cache', 'compile')
+  return pass(command)
+}
+
+/** Runs the core tier, or, if a path is given, the matching files of any tier. */
+function test(/** @type {string[]} */ args) {
+  const hasPath = args.some((arg, index) => !arg.startsWith('-') && !optionsWithValue.includes(args[index - 1]))
+  return passWithCache(['vitest', 'run', ...(hasPath ? [] : ['--project', 'core*']), ...args])
+}
+
+function docs(/** @type {string[]} */ [target, ...args]) {
+  if (target === 'site') return pass(['site/build.ts', ...args])
+  if (target !== undefined) throw new Sentence(`unknown argument ${target}; usage: npm run docs [-- site [DIR]]`)
+  process.env['UPDATE_DOCS'] = '1'
+  return pass(['vitest', 'run', 'test/repo/docs.test.ts', '-t', 'generated tables'])
 }
 
 /** Every check runs, even after one has failed: one look shows all there is to mend. */
@@ -407,7 +349,7 @@ async function check(/** @type {string[]} */ only) {
   const steps = checks.filter((step) => only.length === 0 || only.includes(step.title))
   let failed = 0
   for (const { title, command, needs } of steps) {
-    process.stdout.write(`${title.padEnd(8)}`)
+    process.stdout.write(`${title.padEnd(14)}`)
     if (needs !== undefined && !existsSync(at(needs))) {
       process.stdout.write('left out: its packages are not installed\n')
       continue
@@ -426,7 +368,7 @@ async function check(/** @type {string[]} */ only) {
 /** dist is emptied first: a file that was renamed must not live on in the package. */
 async function build() {
   rmSync(at('dist'), { recursive: true, force: true })
-  const steps = [['tsc', '-p', 'tsconfig.build.json'], ['scripts/packages.mjs']]
+  const steps = [['tsc', '-p', 'tsconfig.build.json'], ['scripts/build/packages.mjs']]
   for (const step of steps) {
     const code = await pass(step)
     if (code !== 0) return code

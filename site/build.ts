@@ -1,10 +1,10 @@
 /**
- * npm run site: the documentation as static files. Each version has a folder of its own, and earlier versions stay. The
+ * npm run docs -- site: the documentation as static files. Each version has a folder of its own, and earlier versions stay. The
  * first page leads to the newest one.
  */
 import { readFileSync, readdirSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
-import { installPackages } from '../bench/convergence/peers/packages.ts'
+import { installPackages } from '../bench/convergence/competitors/packages.ts'
 
 const { version } = JSON.parse(readFileSync(new URL('../package.json', import.meta.url), 'utf8')) as { version: string }
 const name = version.split('.').slice(0, 2).join('.')

@@ -17,14 +17,14 @@ jobs:
         include:
           # Linux also runs the suites that kill processes and cut networks.
           - { os: ubuntu-latest, run: .ci/run }
-          - { os: macos-latest, run: npm run check && npm run test:all }
-          - { os: windows-latest, run: npm run check && npm run test:all }
+          - { os: macos-latest, run: "npm run check && npm run test:all -- '--project=!scheduled*'" }
+          - { os: windows-latest, run: "npm run check && npm run test:all -- '--project=!scheduled*'" }
     runs-on: ${{ matrix.os }}
-    timeout-minutes: 90
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@93cb6efe18208431cddfb8368fd83d5badbf9bfd # v5.0.1
         with:
-          fetch-depth: 0 # `npm run upgrade` takes the earlier version from the history
+          fetch-depth: 0 # `npm run test:suite -- upgrade` takes the earlier version from the history
       - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
         with:
           node-version: 24

@@ -4,7 +4,7 @@
  * interval contains the ratio of the medians in 99 % of the draws.
  */
 import { prng, type Prng } from '../../src/base/prng.ts'
-import { spread } from '../measure.ts'
+import { spread } from '../harness/measure.ts'
 import { brief } from './charts.ts'
 import { asRounds, readResults } from './files.ts'
 import { samplesOf, settingsOf, type Results } from './results.ts'

@@ -1,6 +1,6 @@
 /** The section in bench/results.md: the same figures as on the page, as tables. */
-import { number, goalText } from '../report.ts'
-import { verdict } from '../scenario.ts'
+import { number, goalText } from '../harness/report.ts'
+import { verdict } from '../harness/scenario.ts'
 import { brief } from './charts.ts'
 import { caveats, method } from './method.ts'
 import { explainAhead } from './reasons.ts'

@@ -1,7 +1,7 @@
 /** The report for people: a single self-contained HTML page. */
-import { goalText, number } from '../report.ts'
-import { svgOf } from '../plot.ts'
-import { verdict, type Figure, type Series } from '../scenario.ts'
+import { goalText, number } from '../harness/report.ts'
+import { svgOf } from '../harness/plot.ts'
+import { verdict, type Figure, type Series } from '../harness/scenario.ts'
 import { bars, brief, colours, escaped, legend, lines, strips, timelines } from './charts.ts'
 import { caveats, method } from './method.ts'
 import type { ProcessTook } from './fleet.ts'

@@ -1,8 +1,8 @@
 /** Everything that a campaign has measured, as it is stored in a file, and queries on it. */
-import { spread } from '../measure.ts'
-import type { Machine } from '../machine.ts'
-import { machineLines, number } from '../report.ts'
-import type { Figure, Spread } from '../scenario.ts'
+import { spread } from '../harness/measure.ts'
+import type { Machine } from '../harness/host-info.ts'
+import { machineLines, number } from '../harness/report.ts'
+import type { Figure, Spread } from '../harness/scenario.ts'
 import type { Took } from './campaign.ts'
 import type { Absent, Contestant } from './contestant.ts'
 import { Histogram } from './histogram.ts'

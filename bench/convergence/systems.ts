@@ -15,7 +15,7 @@ const own: Readonly<Record<string, Loader>> = {
 }
 
 /**
- * These are in `peers/`. Their packages may not be installed, so the import path is computed, and the compiler does
+ * These are in `competitors/`. Their packages may not be installed, so the import path is computed, and the compiler does
  * not follow it.
  */
 const peers = [
@@ -32,7 +32,7 @@ const peers = [
 
 const loaders: Readonly<Record<string, Loader>> = {
   ...own,
-  ...Object.fromEntries(peers.map((name) => [name, () => import(`./peers/${name}.ts`) as ReturnType<Loader>])),
+  ...Object.fromEntries(peers.map((name) => [name, () => import(`./competitors/${name}.ts`) as ReturnType<Loader>])),
 }
 
 export const systemFiles: readonly string[] = Object.keys(loaders)

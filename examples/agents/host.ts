@@ -5,6 +5,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface, type Interface } from 'node:readline'
+import { openNode } from 'skein'
 
 const root = join(import.meta.dirname, '..', '..')
 const python = process.env['PYTHON'] ?? 'python3'
@@ -21,7 +22,15 @@ process.on('exit', () => {
 })
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => process.exit(1))
 
+/** Creates the data directory of a node, and returns the node's id. */
+async function createNode(name: string): Promise<string> {
+  await using node = await openNode({ dir: join(folder, name) })
+  return node.id
+}
+
 export class Host {
+  /** The first node decides who gets an exclusive task. */
+  static #arbiter: string | undefined
   readonly #processes: ChildProcess[] = []
   /** Where agents reach the node. */
   http = ''
@@ -32,8 +41,9 @@ export class Host {
   static async open(name: string, other?: Host): Promise<Host> {
     const host = new Host()
     hosts.push(host)
+    const arbiter = (Host.#arbiter ??= `node:${await createNode(name)}`)
     const ports = ['--listen', '127.0.0.1:0', '--http', '127.0.0.1:0', ...(other ? ['--join', other.#listen] : [])]
-    const words = ['up', '--json', '--log', 'fatal', '--dir', join(folder, name), ...ports]
+    const words = ['up', '--json', '--log', 'fatal', '--dir', join(folder, name), '--arbiter', arbiter, ...ports]
     const lines = host.#start(process.execPath, [join(root, 'bin', 'skein.js'), ...words])
     const [ready] = (await once(lines, 'line')) as [string]
     const { http, listen } = JSON.parse(ready) as { readonly http: string; readonly listen: readonly [string] }

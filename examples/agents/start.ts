@@ -2,7 +2,7 @@
  * Three agents from three worlds write release notes: a client of MCP, a worker in Python, and a graph of LangGraph.js. Each has a host of its own.
  * They share tasks, a document and a budget. One host is killed, and one conflict is settled.
  *
- * `npm run agents` starts it. The model is a script, unless CHAT_URL=https://…/v1/chat/completions CHAT_KEY=… CHAT_MODEL=… names a real one.
+ * `npx node examples/agents/start.ts` starts it. The model is a script, unless CHAT_URL=https://…/v1/chat/completions CHAT_KEY=… CHAT_MODEL=… names a real one.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { defineSpace } from 'skein'
@@ -30,7 +30,8 @@ const rules = [{ rule: 'stale', prefix: 'review/', field: 'basedOn' }]
 const space = client.space('fleet', defineSpace({ rules }))
 await space.budget('lines').grant(8).durable
 const world = openWorld(space)
-const describe = world.task('describe', { key: (change: string) => change })
+// Exclusive, so that two writers never add the same line, even if a node stalls.
+const describe = world.task('describe', { key: (change: string) => change, exclusive: true })
 const review = world.task('review', { key: (what: string) => what, leaseMs: 5_000 })
 
 const request = `Take tasks called describe, one after another, until there are none. The input of each is a change to our software.

@@ -4,8 +4,8 @@ import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { connect, type SkeinClient } from '../client/index.ts'
-import { temporary } from '../../test/service/http/server.test-kit.ts'
-import { daemon, skein, type Daemon, type Said } from '../../test/cli/cli.test-kit.ts'
+import { temporary } from '../../test/support/service/http/server.test-kit.ts'
+import { daemon, skein, type Daemon, type Said } from '../../test/support/cli/cli.test-kit.ts'
 
 /** Does tasks whose input says what to try, and answers with the result or the code of the error. */
 const program = `

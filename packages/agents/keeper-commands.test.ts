@@ -1,8 +1,8 @@
 /** The keeper that `skein up` starts, with a system of the user's own, and the commands that it answers. */
 import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { expect, test } from 'vitest'
-import { temporary } from '../../test/service/http/server.test-kit.ts'
-import { daemon, skein, type Said } from '../../test/cli/cli.test-kit.ts'
+import { temporary } from '../../test/support/service/http/server.test-kit.ts'
+import { daemon, skein, type Said } from '../../test/support/cli/cli.test-kit.ts'
 
 const machines = `
 const things = new Map()

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { temporary } from '../../test/service/http/server.test-kit.ts'
-import { daemon, skein, type Daemon, type Said } from '../../test/cli/cli.test-kit.ts'
+import { temporary } from '../../test/support/service/http/server.test-kit.ts'
+import { daemon, skein, type Daemon, type Said } from '../../test/support/cli/cli.test-kit.ts'
 
 let folder: Awaited<ReturnType<typeof temporary>>
 let node: Daemon

@@ -1,7 +1,7 @@
 /** Copies of the audit in files: what is noticed about them, and that no other file is harmed. */
 import { readFile, writeFile } from 'node:fs/promises'
 import { expect, test } from 'vitest'
-import { temporary } from '../../test/service/http/server.test-kit.ts'
+import { temporary } from '../../test/support/service/http/server.test-kit.ts'
 import { openNode } from '../../src/node/open/open.ts'
 import { copyProof, exportToFile } from './commands/audit.ts'
 import type { Call } from './command.ts'

@@ -4,8 +4,8 @@ import { appendFile, mkdir, mkdtemp, readFile, readdir, rm, stat, writeFile } fr
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
-import { chatServer, eventually } from '../../test/node/conflicts/meaning.test-kit.ts'
-import { daemon, skein, type Daemon, type RunOptions, type Said } from '../../test/cli/cli.test-kit.ts'
+import { chatServer, eventually } from '../../test/support/node/conflicts/meaning.test-kit.ts'
+import { daemon, skein, type Daemon, type RunOptions, type Said } from '../../test/support/cli/cli.test-kit.ts'
 import { paidAgentCommands } from '../agents/commands.ts'
 import { customerCommands } from '../agents/customer-commands.ts'
 import { budgetCommands } from '../budgets/commands.ts'
@@ -19,6 +19,7 @@ import { runCommand } from './serve/commands.ts'
 import { taskCommands } from './commands/tasks.ts'
 import { uiCommand } from './commands/ui.ts'
 import { commandIn } from './parse.ts'
+import { isFullSize } from '../../test/support/random-runs.ts'
 
 let dir: string
 let node: Daemon
@@ -205,45 +206,54 @@ describe('the node and its fleet', () => {
   })
 })
 
-test('three nodes with one fleet key all get a write, and each can say which nodes have it', async () => {
-  expect(await said(['key', 'new', 'fleet.key'])).toMatch(/^key [0-9a-f]{8} is in fleet\.key/)
-  const key = ['--fleet-key-file', join(dir, 'fleet.key')]
-  await using a = await daemon(['--dir', join(dir, 'a'), ...key])
-  const join_ = ['--join', a.ready.listen[0] ?? '']
-  await using b = await daemon(['--dir', join(dir, 'b'), ...key, ...join_])
-  // Partial replication: it takes only this space from the others.
-  await using c = await daemon(['--dir', join(dir, 'c'), ...key, ...join_, '--spaces', 'tasks,memory-*'])
-  const [atA, atB, atC] = [a, b, c].map(({ ready }) => ({ environment: { SKEIN_NODE: ready.http } }))
-  const peersOf = async (at: RunOptions = {}): Promise<{ node: string; state: string; linked: boolean }[]> =>
-    (await json(['peers'], at)) as { node: string; state: string; linked: boolean }[]
-  for (const at of [atA, atB]) while ((await peersOf(at)).filter(({ linked }) => linked).length < 2);
+// In CI, test/cluster covers replication and key rotation, and the README test runs the demo.
+test.runIf(isFullSize)(
+  'three nodes with one fleet key all get a write, and each can say which nodes have it',
+  async () => {
+    expect(await said(['key', 'new', 'fleet.key'])).toMatch(/^key [0-9a-f]{8} is in fleet\.key/)
+    const key = ['--fleet-key-file', join(dir, 'fleet.key')]
+    await using a = await daemon(['--dir', join(dir, 'a'), ...key])
+    const join_ = ['--join', a.ready.listen[0] ?? '']
+    await using b = await daemon(['--dir', join(dir, 'b'), ...key, ...join_])
+    // Partial replication: it takes only this space from the others.
+    await using c = await daemon(['--dir', join(dir, 'c'), ...key, ...join_, '--spaces', 'tasks,memory-*'])
+    const [atA, atB, atC] = [a, b, c].map(({ ready }) => ({ environment: { SKEIN_NODE: ready.http } }))
+    const peersOf = async (at: RunOptions = {}): Promise<{ node: string; state: string; linked: boolean }[]> =>
+      (await json(['peers'], at)) as { node: string; state: string; linked: boolean }[]
+    for (const at of [atA, atB]) while ((await peersOf(at)).filter(({ linked }) => linked).length < 2);
 
-  await said(['set', 'tasks', 't-1', 'status=doing', '--wait', 'peers:2'], atA)
-  expect(await json(['get', 'tasks', 't-1'], atC)).toMatchObject({ value: { status: 'doing' } })
-  await said(['set', 'private', 'k', 'a=1', '--wait', 'peers:1'], atA)
-  expect((await run(['get', 'private', 'k'], atC)).code).toBe(1)
+    await said(['set', 'tasks', 't-1', 'status=doing', '--wait', 'peers:2'], atA)
+    expect(await json(['get', 'tasks', 't-1'], atC)).toMatchObject({ value: { status: 'doing' } })
+    await said(['set', 'private', 'k', 'a=1', '--wait', 'peers:1'], atA)
+    expect((await run(['get', 'private', 'k'], atC)).code).toBe(1)
 
-  expect(await json(['sync', 'tasks'], atB)).toMatchObject([
-    { outcome: expect.stringMatching(/equal|synced/) as string },
-    {},
-  ])
-  const { equal, spaces } = (await json(['verify', 'tasks'], atB)) as { equal: boolean; spaces: { peers: unknown[] }[] }
-  expect(equal).toBe(true)
-  expect(spaces[0]?.peers.length).toBe(2)
-  expect(((await json(['peers', 'roster'], atB)) as string[]).toSorted()).toEqual(
-    [a.ready.node, c.ready.node].toSorted(),
-  )
+    expect(await json(['sync', 'tasks'], atB)).toMatchObject([
+      { outcome: expect.stringMatching(/equal|synced/) as string },
+      {},
+    ])
+    const { equal, spaces } = (await json(['verify', 'tasks'], atB)) as {
+      equal: boolean
+      spaces: { peers: unknown[] }[]
+    }
+    expect(equal).toBe(true)
+    expect(spaces[0]?.peers.length).toBe(2)
+    expect(((await json(['peers', 'roster'], atB)) as string[]).toSorted()).toEqual(
+      [a.ready.node, c.ready.node].toSorted(),
+    )
 
-  await c.stop('SIGKILL')
-  expect(await said(['peers', 'forget', c.ready.node], atB)).toContain('is forgotten. If it still runs, it comes back')
-  expect(await json(['peers', 'roster'], atB)).toEqual([a.ready.node])
-  expect(await json(['peers', 'roster', c.ready.node], atB)).toEqual([a.ready.node, c.ready.node])
+    await c.stop('SIGKILL')
+    expect(await said(['peers', 'forget', c.ready.node], atB)).toContain(
+      'is forgotten. If it still runs, it comes back',
+    )
+    expect(await json(['peers', 'roster'], atB)).toEqual([a.ready.node])
+    expect(await json(['peers', 'roster', c.ready.node], atB)).toEqual([a.ready.node, c.ready.node])
 
-  const stranger = await daemon(['--dir', join(dir, 'stranger'), ...join_])
-  const words = await run(['status'], { environment: { SKEIN_NODE: stranger.ready.http } })
-  expect(words.out).toContain('no: no other node was reached yet through ws:')
-  await stranger.stop()
-})
+    const stranger = await daemon(['--dir', join(dir, 'stranger'), ...join_])
+    const words = await run(['status'], { environment: { SKEIN_NODE: stranger.ready.http } })
+    expect(words.out).toContain('no: no other node was reached yet through ws:')
+    await stranger.stop()
+  },
+)
 
 test('[PU1] a purged value is in no file of three nodes, nor of one that was away and comes back', async () => {
   await said(['key', 'new', 'purge.key'])
@@ -313,7 +323,7 @@ test('[PU1] a purged value is in no file of three nodes, nor of one that was awa
   expect((await run(['purge', 'tasks', 't-l'], atA)).err).toContain('is the key right?')
 })
 
-test('the fleet key is replaced in three steps, and a step out of order is refused', async () => {
+test.runIf(isFullSize)('the fleet key is replaced in three steps, and a step out of order is refused', async () => {
   await said(['key', 'new', 'old.key'])
   const before = await readFile(join(dir, 'old.key'), 'utf8')
   expect((await run(['key', 'new', 'old.key'])).err).toMatch(/^target_exists: /)
@@ -658,7 +668,7 @@ describe('errors', () => {
   })
 })
 
-describe('demo', () => {
+describe.runIf(isFullSize)('demo', () => {
   /** Node keeps compiled code there too. */
   async function left(place: string): Promise<string[]> {
     return (await readdir(place)).filter((name) => name.startsWith('skein-'))
@@ -779,7 +789,7 @@ test('a node can be the arbiter of its fleet, and is examined', async () => {
   expect(await said(['arbiter', 'accept'], { environment })).toContain('exclusive work goes on')
 })
 
-test('the tests have run every command', () => {
+test.runIf(isFullSize)('the tests have run every command', () => {
   // These are run in tests of their own, beside this one.
   const elsewhere = [
     taskCommands,

@@ -1,8 +1,8 @@
 import { chmod, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { temporary } from '../../test/service/http/server.test-kit.ts'
-import { daemon, skein } from '../../test/cli/cli.test-kit.ts'
+import { temporary } from '../../test/support/service/http/server.test-kit.ts'
+import { daemon, skein } from '../../test/support/cli/cli.test-kit.ts'
 
 test('[M14] a daemon has the functions of the modules that its settings name, and config check finds what is wrong', async () => {
   await using folder = await temporary()

@@ -1,6 +1,6 @@
 import { chmod, chown, writeFile } from 'node:fs/promises'
 import { expect, test } from 'vitest'
-import { temporary } from '../../test/service/http/server.test-kit.ts'
+import { temporary } from '../../test/support/service/http/server.test-kit.ts'
 import { isSecret } from './files.ts'
 
 test.skipIf(process.getuid?.() !== 0)('a key file that only its group can read counts as private', async () => {

@@ -4,8 +4,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { metricPrefix, metricTable } from './observe/metrics.ts'
-import type { Daemon } from '../../test/cli/cli.test-kit.ts'
-import { asked, workingFleet } from '../../test/cli/fleet.test-kit.ts'
+import type { Daemon } from '../../test/support/cli/cli.test-kit.ts'
+import { asked, workingFleet } from '../../test/support/cli/fleet.test-kit.ts'
 
 /** What a scrape of it answers, by the name of the series without its labels. */
 async function scraped(node: Daemon): Promise<ReadonlyMap<string, number>> {

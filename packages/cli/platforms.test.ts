@@ -2,8 +2,8 @@
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { temporary } from '../../test/service/http/server.test-kit.ts'
-import { daemon, skein } from '../../test/cli/cli.test-kit.ts'
+import { temporary } from '../../test/support/service/http/server.test-kit.ts'
+import { daemon, skein } from '../../test/support/cli/cli.test-kit.ts'
 import { socketPath } from '../../src/node/storage/data-dir.ts'
 import { commandOnWindows } from './serve/run.ts'
 

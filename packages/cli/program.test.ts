@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
-import { skein } from '../../test/cli/cli.test-kit.ts'
+import { skein } from '../../test/support/cli/cli.test-kit.ts'
 import { programOf, type Called } from './program.ts'
 
 const checkout = join(import.meta.dirname, '..', '..')
@@ -137,7 +137,7 @@ describe('npm start', () => {
       const [write = '', ui = '', second = ''] = block.split('\n').map((line) => line.trim())
       expect((await typed(write, standing)).said).toMatch(/written|nothing to change/)
       expect((await typed(ui, standing)).said).toMatch(/^http:/m)
-      expect(second).toContain(' up --dir second ') // test/readme.test.ts runs it
+      expect(second).toContain(' up --dir second ') // test/repo/readme.test.ts runs it
     } finally {
       node.kill('SIGTERM')
       await ended

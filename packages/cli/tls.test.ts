@@ -6,9 +6,9 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect } from 'node:tls'
 import { expect, test } from 'vitest'
-import { temporary } from '../../test/service/http/server.test-kit.ts'
-import { authority, certificateOf } from '../../test/transport/certificates.test-kit.ts'
-import { daemon, skein, type Daemon } from '../../test/cli/cli.test-kit.ts'
+import { temporary } from '../../test/support/service/http/server.test-kit.ts'
+import { authority, certificateOf } from '../../test/support/transport/certificates.test-kit.ts'
+import { daemon, skein, type Daemon } from '../../test/support/cli/cli.test-kit.ts'
 
 async function linked({ ready }: Daemon): Promise<string[]> {
   const answer = await fetch(`${ready.http}/v1/peers`)

@@ -1,7 +1,7 @@
 /** `skein ui`: links that open a page with a token, or without one if the node needs none. */
 import { expect, test } from 'vitest'
-import { askerOf, temporary } from '../../test/service/http/server.test-kit.ts'
-import { daemon, skein } from '../../test/cli/cli.test-kit.ts'
+import { askerOf, temporary } from '../../test/support/service/http/server.test-kit.ts'
+import { daemon, skein } from '../../test/support/cli/cli.test-kit.ts'
 
 test('the link to the console contains a code if the node requires tokens, and the code is exchanged for a token', async () => {
   await using folder = await temporary()

@@ -2,9 +2,9 @@
 import { expect, test } from 'vitest'
 import { encodeValue } from '../../src/base/msgpack.ts'
 import { noSiblings } from '../../src/crdt/merge-cell.ts'
-import { served } from '../../test/service/http/server.test-kit.ts'
+import { served } from '../../test/support/service/http/server.test-kit.ts'
 import { openNode } from '../../src/node/open/open.ts'
-import { skein } from '../../test/cli/cli.test-kit.ts'
+import { skein } from '../../test/support/cli/cli.test-kit.ts'
 
 test('verify names the peer that differs, and the keys', async () => {
   const listen = 'ws://127.0.0.1:0'

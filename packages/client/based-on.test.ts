@@ -1,8 +1,8 @@
 /** `basedOn` through the client and over HTTP. src/node/conflicts/based-on.test.ts has its semantics. */
 import { expect, test } from 'vitest'
 import { defineSpace, openNode } from '../../src/index.ts'
-import { errorCode } from '../../test/client/client.test-kit.ts'
-import { served } from '../../test/service/http/server.test-kit.ts'
+import { errorCode } from '../../test/support/client/client.test-kit.ts'
+import { served } from '../../test/support/service/http/server.test-kit.ts'
 import { connect } from './index.ts'
 
 test('[M35] single writes, writes of one turn and transactions of a client are based on their reads', async () => {
@@ -32,7 +32,7 @@ test('[M35] single writes, writes of one turn and transactions of a client are b
   const contested = keys.filter((key) => bob.register(key).get().concurrent[0]?.value === 'unseen')
   expect(contested).toEqual(['single', 'missing', 'mapped', 'tx-1', 'tx-2', 'tx-3'])
   expect(bob.register('deleted').get().value).toBe('unseen')
-  await expect.poll(() => Array.fromAsync(it.node.conflicts.list()), { timeout: 15_000 }).toHaveLength(6)
+  await expect.poll(() => Array.fromAsync(it.node.conflicts.list())).toHaveLength(6)
 
   expect(() => space.as({ basedOn: 'yesterday' })).toThrow('basedOn must be the version of a read, not "yesterday"')
   expect(() => basedOn('single').transact((tx) => ['a', 'b'].map((key) => tx.register(key).set(1)))).toThrow(

@@ -1,11 +1,11 @@
 /** Conflicts through a client: the same as on an embedded node. */
 import { expect, test } from 'vitest'
-import { clash, type Opening } from '../../test/node/conflicts/clash.test-kit.ts'
-import { served, temporary } from '../../test/service/http/server.test-kit.ts'
+import { clash, type Opening } from '../../test/support/node/conflicts/clash.test-kit.ts'
+import { served, temporary } from '../../test/support/service/http/server.test-kit.ts'
 import { TokenStore } from '../../src/service/tokens.ts'
 import { openNode } from '../../src/node/open/open.ts'
 import { connect } from './node.ts'
-import { errorCode } from '../../test/client/client.test-kit.ts'
+import { errorCode } from '../../test/support/client/client.test-kit.ts'
 
 const fleet: Opening = (agent, join) => openNode({ memory: true, agent, listen: 'ws://127.0.0.1:0', join })
 

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { limits } from '../../src/base/limits.ts'
 import { openNode } from '../../src/index.ts'
 import type { EntryChanged } from '../../src/node/watch/watch.ts'
-import { served } from '../../test/service/http/server.test-kit.ts'
+import { served } from '../../test/support/service/http/server.test-kit.ts'
 import { connect } from './index.ts'
 
 test('a watch with values gives each change once and in order, and one of remote changes leaves out local ones', async () => {

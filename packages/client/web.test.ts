@@ -3,7 +3,7 @@ import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
 import { openNode } from '../../src/node/open/open.ts'
-import { served, temporary } from '../../test/service/http/server.test-kit.ts'
+import { served, temporary } from '../../test/support/service/http/server.test-kit.ts'
 import { TokenStore } from '../../src/service/tokens.ts'
 
 /** The output of a script that may use `connect`. An import that is no file of ours fails. Timers are numbers. */

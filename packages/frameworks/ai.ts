@@ -56,7 +56,7 @@ export async function takeTurn(
       await chat.append(done, { once: turn.id })
       return typeof last.content === 'string'
         ? last.content
-        : parts.map((part) => ('text' in part ? part.text : '')).join('')
+        : parts.map((part) => (part.type === 'text' ? part.text : '')).join('')
     } else {
       const begun: ModelMessage[] = done.length > 0 ? done : [{ role: 'user', content: prompt }]
       const { response } = await step([...(await chat.last()), ...begun])

@@ -1,7 +1,7 @@
 /** The files of Claude's memory tool: what its commands answer, and what several agents leave behind. */
 import { afterAll, expect, test } from 'vitest'
 import { connect } from '../client/index.ts'
-import { served } from '../../test/service/http/server.test-kit.ts'
+import { served } from '../../test/support/service/http/server.test-kit.ts'
 import { openNode } from '../../src/node/open/open.ts'
 import { memoryFiles } from './claude.ts'
 

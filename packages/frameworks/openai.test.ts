@@ -1,13 +1,14 @@
-/** The session against `MemorySession`, on random calls. `npm run suites -- frameworks` tries more of them. */
+/** The session against `MemorySession`, on random calls. `npm run test:suite -- conformance frameworks` tries more of them. */
 import { Agent, MemorySession, Runner, Usage } from '@openai/agents-core'
 import type { AgentInputItem, Model, SessionHistoryTransactionAwareSession } from '@openai/agents-core'
 import { afterAll, expect, test } from 'vitest'
 import { prng, type Prng } from '../../src/base/prng.ts'
 import { connect } from '../client/index.ts'
-import { served } from '../../test/service/http/server.test-kit.ts'
+import { served } from '../../test/support/service/http/server.test-kit.ts'
 import { openNode } from '../../src/node/open/open.ts'
 import { inlineCharacters } from './large-values.ts'
 import { SkeinSession } from './openai.ts'
+import { firstSeed, sized } from '../../test/support/random-runs.ts'
 
 const it = await served(await openNode({ memory: true }))
 const client = await connect({ node: it.server.url, agent: 'ada' })
@@ -16,8 +17,7 @@ afterAll(async () => {
   await it[Symbol.asyncDispose]()
 })
 
-const calls = Number(process.env['SKEIN_CALLS'] ?? 400)
-const firstSeed = Number(process.env['SKEIN_FROM'] ?? 1)
+const calls = sized(200, 10_000)
 const callsOfSeed = 50
 
 const say = (content: string): AgentInputItem => ({ type: 'message', role: 'user', content })

@@ -5,7 +5,7 @@ import { deltaChannelHistoryTests, validate } from '@langchain/langgraph-checkpo
 import * as vitest from 'vitest'
 import { connect, type SkeinClient } from '../client/index.ts'
 import { ClientTransaction } from '../client/transaction.ts'
-import { served } from '../../test/service/http/server.test-kit.ts'
+import { served } from '../../test/support/service/http/server.test-kit.ts'
 import { openNode } from '../../src/node/open/open.ts'
 import { inlineCharacters } from './large-values.ts'
 import { SkeinSaver } from './saver.ts'

@@ -1,13 +1,14 @@
 /**
- * The store against `InMemoryStore`, on random batches. `npm run suites -- frameworks` tries more of them.
+ * The store against `InMemoryStore`, on random batches. `npm run test:suite -- conformance frameworks` tries more of them.
  */
 import { InMemoryStore, type Item, type Operation } from '@langchain/langgraph-checkpoint'
 import { afterAll, expect, test } from 'vitest'
 import { prng, type Prng } from '../../src/base/prng.ts'
 import { connect } from '../client/index.ts'
-import { served } from '../../test/service/http/server.test-kit.ts'
+import { served } from '../../test/support/service/http/server.test-kit.ts'
 import { openNode } from '../../src/node/open/open.ts'
 import { SkeinStore } from './store.ts'
+import { firstSeed, sized } from '../../test/support/random-runs.ts'
 
 const it = await served(await openNode({ memory: true }))
 const client = await connect({ node: it.server.url, agent: 'ada' })
@@ -16,8 +17,7 @@ afterAll(async () => {
   await it[Symbol.asyncDispose]()
 })
 
-const batches = Number(process.env['SKEIN_CALLS'] ?? 400)
-const firstSeed = Number(process.env['SKEIN_FROM'] ?? 1)
+const batches = sized(200, 10_000)
 const batchesOfSeed = 50
 
 const namespaces = [

@@ -8,7 +8,7 @@ import { z } from 'zod'
 import { connect, type ClientSpace } from '../client/index.ts'
 import { openNode } from '../../src/node/open/open.ts'
 import { openWorld } from '../world/world.ts'
-import { served } from '../../test/service/http/server.test-kit.ts'
+import { served } from '../../test/support/service/http/server.test-kit.ts'
 import { SkeinChat, takeTurn as takeChatTurn } from './ai.ts'
 import { SkeinSaver, takeTurn as takeGraphTurn } from './langgraph.ts'
 import { takeTurn as takeAgentTurn } from './openai.ts'
@@ -75,7 +75,7 @@ const frameworks: readonly (readonly [name: string, take: TakeTurn])[] = [
   ],
   [
     'ai',
-    (space, turn, paid) => {
+    async (space, turn, paid) => {
       let calls = 0
       const usage = {
         inputTokens: { total: 1, noCache: 1, cacheRead: 0, cacheWrite: 0 },
@@ -90,14 +90,20 @@ const frameworks: readonly (readonly [name: string, take: TakeTurn])[] = [
             order === undefined
               ? { type: 'text' as const, text: 'Done' }
               : { ...call, input: JSON.stringify({ order }) }
-          return { content: [part], finishReason: { unified, raw: unified }, usage, warnings: [] }
+          return {
+            content: [{ type: 'reasoning' as const, text: 'Thinking.' }, part],
+            finishReason: { unified, raw: unified },
+            usage,
+            warnings: [],
+          }
         },
       })
       const execute = ({ order }: { readonly order: string }): string => `paid ${paid.push(order)}`
       const tools = { refund: tool({ inputSchema: parameters, needsApproval: true, execute }) }
-      return takeChatTurn(new SkeinChat(space, 'ada'), turn, 'Refund', (messages) =>
+      const reply = await takeChatTurn(new SkeinChat(space, 'ada'), turn, 'Refund', (messages) =>
         generateText({ model, tools, messages }),
       )
+      expect(reply, 'the reply omits the reasoning').toBe('Done')
     },
   ],
 ]

@@ -3,12 +3,12 @@ import { readdir, rm, writeFile } from 'node:fs/promises'
 import { createServer, type AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { expect, test, vi } from 'vitest'
-import { temporary } from '../../test/service/http/server.test-kit.ts'
+import { temporary } from '../../test/support/service/http/server.test-kit.ts'
 import { tokensPath } from '../../src/node/storage/data-dir.ts'
 import { defineSpace } from '../../src/node/api/define-space.ts'
 import { TokenStore } from '../../src/service/tokens.ts'
 import { openNode } from '../../src/node/open/open.ts'
-import { daemon, skein } from '../../test/cli/cli.test-kit.ts'
+import { daemon, skein } from '../../test/support/cli/cli.test-kit.ts'
 
 const dayMs = 24 * 60 * 60 * 1000
 

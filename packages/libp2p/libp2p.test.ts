@@ -13,10 +13,10 @@ import {
   sendBelowStreams,
   sendOnStream,
   yamuxGarbage,
-} from '../../test/libp2p/libp2p.test-kit.ts'
+} from '../../test/support/libp2p/libp2p.test-kit.ts'
 import { parseMultiaddress } from '../../src/transport/multiaddress.ts'
-import { End, codeOf, dial, transportSuite, until } from '../../test/transport/transport.suite.ts'
-import type { TransportUnderTestOptions, TransportsUnderTest } from '../../test/transport/transport.suite.ts'
+import { End, codeOf, dial, transportSuite, until } from '../../test/support/transport/transport.suite.ts'
+import type { TransportUnderTestOptions, TransportsUnderTest } from '../../test/support/transport/transport.suite.ts'
 import type { Identity, Transport, TransportEvent } from '../../src/transport/transport.ts'
 
 const key = (fill: number): Uint8Array => new Uint8Array(32).fill(fill)

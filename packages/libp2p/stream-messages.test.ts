@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import fc from 'fast-check'
 import { MessageReader, messageHead, marks, type StreamRead } from './stream-messages.ts'
+import { fc } from '../../test/support/fast-check.ts'
 
 function readAll(bytes: Uint8Array, cuts: readonly number[], messageBytes = 1000): StreamRead[] {
   const reader = new MessageReader(messageBytes)

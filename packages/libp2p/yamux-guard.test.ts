@@ -1,6 +1,6 @@
-import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { FrameWatch } from './yamux-guard.ts'
+import { fc } from '../../test/support/fast-check.ts'
 
 function frame(kind: number, length: number, body = kind === 0 ? length : 0): Uint8Array {
   const bytes = new Uint8Array(12 + body)

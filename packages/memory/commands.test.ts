@@ -1,8 +1,8 @@
 /** The commands of the memory, run as an operator or an agent would run them. */
 import { readFile, writeFile } from 'node:fs/promises'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { temporary } from '../../test/service/http/server.test-kit.ts'
-import { daemon, skein, type Daemon, type Said } from '../../test/cli/cli.test-kit.ts'
+import { temporary } from '../../test/support/service/http/server.test-kit.ts'
+import { daemon, skein, type Daemon, type Said } from '../../test/support/cli/cli.test-kit.ts'
 
 let folder: Awaited<ReturnType<typeof temporary>>
 let node: Daemon

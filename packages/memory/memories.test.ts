@@ -1,6 +1,6 @@
 /** The memory of a space over HTTP: its rules, rights and limits. */
 import { expect, test } from 'vitest'
-import { served, temporary, type Ask, type Served } from '../../test/service/http/server.test-kit.ts'
+import { served, temporary, type Ask, type Served } from '../../test/support/service/http/server.test-kit.ts'
 import { entryOf, keyOfText } from './layout.ts'
 import type { MemoryRow } from './memories.ts'
 import { openNode } from '../../src/node/open/open.ts'

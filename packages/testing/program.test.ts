@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { z } from 'zod'
 import { defineSpace } from '../../src/index.ts'
-import { allCheckers } from '../../test/sim/checkers/all-checkers.ts'
+import { allCheckers } from '../../test/simulation/checkers/all-checkers.ts'
 import { program, runStory, shrink, spaceOf, storyOf, type Checker, type Scene } from './index.ts'
 
 const refunds = program({

@@ -1,7 +1,7 @@
 /** The commands about drift, with a node and a program that has a reconciler. */
 import { expect, onTestFinished, test, vi } from 'vitest'
 import type { Found } from '../../src/tasks/drift/difference.ts'
-import { served } from '../../test/service/http/server.test-kit.ts'
+import { served } from '../../test/support/service/http/server.test-kit.ts'
 import { openNode } from '../../src/node/open/open.ts'
 import { openWorld, type System } from './index.ts'
 import { Client } from '../cli/client.ts'

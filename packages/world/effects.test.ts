@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { connect } from '../client/node.ts'
-import { served } from '../../test/service/http/server.test-kit.ts'
+import { served } from '../../test/support/service/http/server.test-kit.ts'
 import { openNode } from '../../src/node/open/open.ts'
 import { NotDone, openWorld, type Once, type TaskWriter, type WorldSpace } from './index.ts'
 

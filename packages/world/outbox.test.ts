@@ -1,7 +1,7 @@
 /** A task that is added in the transaction of the order which it is about: both are written, or neither. */
 import { describe, expect, onTestFinished, test } from 'vitest'
 import { connect } from '../client/node.ts'
-import { served, temporary, type Served } from '../../test/service/http/server.test-kit.ts'
+import { served, temporary, type Served } from '../../test/support/service/http/server.test-kit.ts'
 import { TokenStore } from '../../src/service/tokens.ts'
 import { openNode } from '../../src/node/open/open.ts'
 import { openWorld, type TaskWriter } from './index.ts'

@@ -215,8 +215,8 @@ test('[DR7] the third repair asks, although it was added without an approval', a
 
 test('[DR11] tags and names that nobody can store do not stop a sweep', async () => {
   await using it = await setUp({ repair: ['extra'], everyMs: 3_600_000 })
-  for (const of of ['', 'x'.repeat(2_000), '\ud800'])
-    it.shop.things.set(of, { id: `a${of.length}${of.codePointAt(0)}`, of, fields: {} })
+  for (const tag of ['', 'x'.repeat(2_000), '\ud800'])
+    it.shop.things.set(tag, { id: `a${tag.length}${tag.codePointAt(0)}`, of: tag, fields: {} })
   it.shop.things.set('b', { id: 'y'.repeat(2_000), fields: {} })
   it.shop.things.set('c', { id: 'c', of: 't-12', fields: {} })
   const { differences, failed } = await it.access.plan()

@@ -6,7 +6,7 @@ import type { Difference } from '../../src/tasks/drift/difference.ts'
 import { openNode } from '../../src/node/open/open.ts'
 import type { SpaceHandle } from '../../src/node/api/space-handle.ts'
 import { TokenStore } from '../../src/service/tokens.ts'
-import { served, temporary } from '../../test/service/http/server.test-kit.ts'
+import { served, temporary } from '../../test/support/service/http/server.test-kit.ts'
 
 const difference: Difference = {
   class: 'different',

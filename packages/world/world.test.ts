@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { connect } from '../client/node.ts'
-import { served } from '../../test/service/http/server.test-kit.ts'
+import { served } from '../../test/support/service/http/server.test-kit.ts'
 import type { Transaction } from '../../src/node/api/transaction.ts'
 import { openNode } from '../../src/node/open/open.ts'
 import { TaskDispatcher } from '../../src/tasks/dispatcher/task-dispatcher.ts'

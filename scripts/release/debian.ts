@@ -4,7 +4,7 @@ import { cp, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
-import { dockerEngine } from '../../test/systems/real.test-kit.ts'
+import { dockerEngine } from '../../test/support/systems/real.test-kit.ts'
 import { manifest, root } from './npm.ts'
 
 const execute = promisify(execFile)

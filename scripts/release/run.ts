@@ -8,7 +8,7 @@ import { mkdir, mkdtemp, readFile, readdir, rm, stat, writeFile } from 'node:fs/
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { served } from '../../test/service/http/server.test-kit.ts'
+import { served } from '../../test/support/service/http/server.test-kit.ts'
 import { openNode } from '../../src/node/open/open.ts'
 import { buildPackages, ownArchitecture, tryImage } from './debian.ts'
 import { emptyProject, install, manifest, pack, root } from './npm.ts'
@@ -82,7 +82,10 @@ try {
 
 async function tryNpm(): Promise<void> {
   const env = { ...process.env, SKEIN_PACKED: release }
-  await execute(process.execPath, ['scripts/run.mjs', 'test', 'test/package.test.ts'], { cwd: root, env })
+  await execute(process.execPath, ['scripts/run.mjs', 'test', 'test/repo/package.scheduled.test.ts'], {
+    cwd: root,
+    env,
+  })
 }
 
 async function tryPython(): Promise<void> {

@@ -6,13 +6,14 @@ import { record } from '../crdt/types/record.ts'
 import { register } from '../crdt/types/register.ts'
 import { set } from '../crdt/types/set.ts'
 import { table } from '../replica/row-keys.ts'
-import { rowsIn } from '../../test/replica/rows.test-kit.ts'
+import { rowsIn } from '../../test/support/replica/rows.test-kit.ts'
 import { positionsOf } from '../replica/positions.ts'
 import type { OriginId } from '../crdt/dot.ts'
 import { encodePacket } from '../wire/codec.ts'
 import type { Frame, Head, TreeCells, TreeOffer } from '../wire/frame.ts'
-import { Fleet, differences, type Member } from '../../test/anti-entropy/fleet.test-kit.ts'
+import { Fleet, differences, type Member } from '../../test/support/anti-entropy/fleet.test-kit.ts'
 import type { Bounds } from './output.ts'
+import { seeds, sized } from '../../test/support/random-runs.ts'
 
 function pair(bounds: Partial<Bounds> = {}, seed = 1): [Fleet, Member, Member] {
   const fleet = new Fleet({ members: 2, bounds, seed })
@@ -161,7 +162,7 @@ describe('adoption', () => {
   ])(
     '[AE7] with writes and removals on both sides during the adoption, the result is the join of both, %s',
     (_, bounds) => {
-      for (let seed = 1; seed <= 40; seed++) {
+      for (const seed of seeds(6, 40)) {
         try {
           const [fleet, a, b] = pair({ cellBytes: 400, windowBytes: 1200, ...bounds }, seed)
           const { random } = fleet
@@ -193,7 +194,7 @@ describe('adoption', () => {
 
   test('[AE8] a crash while cells are staged or folded in loses nothing, and the fold resumes after the restart', () => {
     let resumed = 0
-    for (let seed = 1; seed <= 40; seed++) {
+    for (const seed of seeds(6, 40)) {
       const bounds = { cellBytes: 600, windowBytes: 1800, foldEntries: 5, newcomerSiblings: 20 }
       const [fleet, a, b] = pair(bounds, seed)
       const { random } = fleet
@@ -235,7 +236,7 @@ describe('adoption', () => {
         throw new Error(`seed ${seed}`, { cause: error })
       }
     }
-    expect(resumed).toBeGreaterThan(5)
+    expect(resumed).toBeGreaterThan(sized(0, 5))
   })
 
   test('[AE9] after a broken link, a transfer continues behind the last chunk that arrived', () => {

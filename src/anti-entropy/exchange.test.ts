@@ -3,10 +3,10 @@ import { toHex } from '../base/bytes.ts'
 import { originId, type OriginId } from '../crdt/dot.ts'
 import { counter } from '../crdt/types/counter.ts'
 import { register } from '../crdt/types/register.ts'
-import { faults, snapshotOf } from '../../test/replica/rows.test-kit.ts'
+import { faults, snapshotOf } from '../../test/support/replica/rows.test-kit.ts'
 import type { Deltas } from '../wire/frame.ts'
 import { shortNameOf } from '../wire/names.ts'
-import { Fleet, type Member } from '../../test/anti-entropy/fleet.test-kit.ts'
+import { Fleet, type Member } from '../../test/support/anti-entropy/fleet.test-kit.ts'
 import { usualBounds } from './output.ts'
 
 function expectEqual(...members: Member[]): void {

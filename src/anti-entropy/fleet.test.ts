@@ -4,7 +4,8 @@ import { counter } from '../crdt/types/counter.ts'
 import { record } from '../crdt/types/record.ts'
 import { register } from '../crdt/types/register.ts'
 import { set } from '../crdt/types/set.ts'
-import { Fleet, differences, type Member } from '../../test/anti-entropy/fleet.test-kit.ts'
+import { Fleet, differences, type Member } from '../../test/support/anti-entropy/fleet.test-kit.ts'
+import { seeds } from '../../test/support/random-runs.ts'
 
 function change(chance: Prng, member: Member): void {
   const key = `k${chance.below(30)}`
@@ -67,18 +68,15 @@ function story(seed: number): void {
 }
 
 describe('three nodes', () => {
-  test.each([1, 101, 201, 301])(
-    '[AE14] three nodes match the definition after random losses, cuts, prunings and crashes: 25 seeds from %i',
-    (first) => {
-      for (let seed = first; seed < first + 25; seed++) {
-        try {
-          story(seed)
-        } catch (error) {
-          throw new Error(`seed ${seed}`, { cause: error })
-        }
+  test('[AE14] three nodes match the definition after random losses, cuts, prunings and crashes', () => {
+    for (const seed of seeds(15, 325)) {
+      try {
+        story(seed)
+      } catch (error) {
+        throw new Error(`seed ${seed}`, { cause: error })
       }
-    },
-  )
+    }
+  })
 
   test('[AE14] seeds that once failed', () => {
     // 102: an offer ended without notice. 14: a fold was expected to add nothing. 212, 319: the store had moved on

@@ -7,10 +7,11 @@ import { flag } from '../crdt/types/flag.ts'
 import { register } from '../crdt/types/register.ts'
 import { set } from '../crdt/types/set.ts'
 import { spaceRange, table } from '../replica/row-keys.ts'
-import { MapRows, cellsOf, faults } from '../../test/replica/rows.test-kit.ts'
+import { MapRows, cellsOf, faults } from '../../test/support/replica/rows.test-kit.ts'
 import { encodeSnapshot } from '../crdt/snapshot.ts'
-import { Fleet, type Member } from '../../test/anti-entropy/fleet.test-kit.ts'
+import { Fleet, type Member } from '../../test/support/anti-entropy/fleet.test-kit.ts'
 import type { SyncEvent } from './output.ts'
+import { seeds } from '../../test/support/random-runs.ts'
 
 /**
  * `a` wrote, `twin` is a clone of its memory, taken while it ran, and `b` and `c` are others. `a` and `twin` never
@@ -299,7 +300,7 @@ describe('forks', () => {
   })
 
   test('[F6] replicas converge and leave no rows behind, in whatever order they meet, write and crash', () => {
-    for (let seed = 1; seed <= 60; seed++) {
+    for (const seed of seeds(15, 60)) {
       const random = prng(seed)
       const bounds = random.chance(0.5) ? {} : { cellBytes: 100, foldEntries: 1, windowBytes: 300, chunkBytes: 60 }
       const [fleet, a, twin, b, c] = cloned({ seed, bounds })

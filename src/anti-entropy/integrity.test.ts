@@ -4,8 +4,9 @@ import { encodeValue } from '../base/msgpack.ts'
 import { counter } from '../crdt/types/counter.ts'
 import { register } from '../crdt/types/register.ts'
 import { KeyWriter, table } from '../replica/row-keys.ts'
-import { Fleet, differences, rot, type Member } from '../../test/anti-entropy/fleet.test-kit.ts'
+import { Fleet, differences, rot, type Member } from '../../test/support/anti-entropy/fleet.test-kit.ts'
 import type { Bounds } from './output.ts'
+import { seeds, sized } from '../../test/support/random-runs.ts'
 
 const name = '\x01\xc0'
 
@@ -74,7 +75,7 @@ describe('equal contexts and unequal roots', () => {
   })
 
   test('[AE10] writes made during the repair are kept, and the values they replaced do not return', () => {
-    for (let seed = 1; seed <= 20; seed++) {
+    for (const seed of seeds(4, 20)) {
       const [fleet, a, b] = pair({ cellBytes: 300 }, seed, 60)
       for (const key of ['k7', 'k8', 'k9', 'k10']) rot(b.rows, entryRow(b, key), -1, 0x21)
       b.restart()
@@ -151,7 +152,7 @@ describe('a peer that lies', () => {
     '[AE12] corrupted %s frames end a session or raise a fault, and the replicas still converge',
     (kind) => {
       let seen = 0
-      for (let seed = 1; seed <= 25; seed++) {
+      for (const seed of seeds(6, 25)) {
         const [fleet, a, b] = pair({ cellBytes: 300, windowBytes: 900, readMs: 10_000 }, seed, 60)
         const { random } = fleet
         fleet.unlink(a, b)
@@ -181,7 +182,7 @@ describe('a peer that lies', () => {
         fleet.pass(60_000)
         expectAlike(a, b)
       }
-      if (kind !== 'chains') expect(seen).toBeGreaterThan(10)
+      if (kind !== 'chains') expect(seen).toBeGreaterThan(sized(1, 10))
     },
   )
 

@@ -3,7 +3,7 @@ import { toHex } from '../base/bytes.ts'
 import { limits } from '../base/limits.ts'
 import { register } from '../crdt/types/register.ts'
 import type { Frame, NodeId, SpaceId } from '../wire/frame.ts'
-import { Fleet, differences, type Member } from '../../test/anti-entropy/fleet.test-kit.ts'
+import { Fleet, differences, type Member } from '../../test/support/anti-entropy/fleet.test-kit.ts'
 import { PeerBackoff } from './peer-backoff.ts'
 
 const [node, space] = ['aaaaaaaaaaaaaaaa' as NodeId, 'bbbbbbbbbbbbbbbb' as SpaceId]

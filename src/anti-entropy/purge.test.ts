@@ -10,8 +10,9 @@ import { record } from '../crdt/types/record.ts'
 import { register } from '../crdt/types/register.ts'
 import { purgeKey, purgeType, type Purge } from '../replica/purge-record.ts'
 import { beginPurge, purgeLog } from '../replica/purge.ts'
-import { bodyOf } from '../../test/replica/rows.test-kit.ts'
-import { Fleet, differences, startMs, type Member } from '../../test/anti-entropy/fleet.test-kit.ts'
+import { bodyOf } from '../../test/support/replica/rows.test-kit.ts'
+import { Fleet, differences, startMs, type Member } from '../../test/support/anti-entropy/fleet.test-kit.ts'
+import { seeds, sized } from '../../test/support/random-runs.ts'
 
 const keys = ['register', 'record']
 
@@ -101,23 +102,20 @@ function story(seed: number): { purged: number; below: number } {
 }
 
 describe('purging', () => {
-  test.each([1, 101])(
-    '[PU2] in random runs no purged value is left and all replicas are equal: 12 seeds from %i',
-    (first) => {
-      const sums = { purged: 0, below: 0 }
-      for (let seed = first; seed < first + 12; seed++) {
-        try {
-          const { purged, below } = story(seed)
-          sums.purged += purged
-          sums.below += below
-        } catch (error) {
-          throw new Error(`seed ${seed}`, { cause: error })
-        }
+  test('[PU2] in random runs no purged value is left and all replicas are equal', () => {
+    const sums = { purged: 0, below: 0 }
+    for (const seed of seeds(6, 112)) {
+      try {
+        const { purged, below } = story(seed)
+        sums.purged += purged
+        sums.below += below
+      } catch (error) {
+        throw new Error(`seed ${seed}`, { cause: error })
       }
-      expect(sums.purged).toBeGreaterThan(12)
-      expect(sums.below).toBeGreaterThan(12)
-    },
-  )
+    }
+    expect(sums.purged).toBeGreaterThan(sized(3, 112))
+    expect(sums.below).toBeGreaterThan(sized(3, 112))
+  })
 
   test('[PU3] a node that lacks a purged delta takes a snapshot and never receives the value', () => {
     const fleet = new Fleet({ members: 2 })

@@ -1,4 +1,3 @@
-import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import {
   binaryString,
@@ -12,6 +11,7 @@ import {
   utf8,
   utf8Length,
 } from './bytes.ts'
+import { fc } from '../../test/support/fast-check.ts'
 
 const anyText = fc.oneof(
   fc.string({ unit: 'binary' }),

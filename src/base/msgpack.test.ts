@@ -1,10 +1,10 @@
-import fc from 'fast-check'
 import { Packr, unpack } from 'msgpackr'
 import { describe, expect, test } from 'vitest'
 import { compareBytes, utf8 } from './bytes.ts'
 import { SkeinError, type ErrorCode } from './errors.ts'
 import { limits } from './limits.ts'
 import { Reader, Writer, decodeValue, encodeValue, skipValue } from './msgpack.ts'
+import { fc } from '../../test/support/fast-check.ts'
 
 function codeOf(run: () => unknown): ErrorCode | undefined {
   try {

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { limits } from '../base/limits.ts'
-import { begin, set } from '../../test/conflicts/conflicts.test-kit.ts'
+import { begin, set } from '../../test/support/conflicts/conflicts.test-kit.ts'
 
 test('[M6] a conflict says that similar ones on other subjects keep coming back', () => {
   const [history, left, right] = begin({ rule: { rule: 'effect', prefix: 'refund-', receipt: 'receipt' } })

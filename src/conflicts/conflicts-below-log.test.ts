@@ -6,7 +6,7 @@ import { record } from '../crdt/types/record.ts'
 import { versionOf } from '../crdt/version.ts'
 import type { Conflict } from './decide/evidence.ts'
 import type { RuleDeclaration } from './rule-set.ts'
-import { History, remove, set, type Site, type Work } from '../../test/conflicts/conflicts.test-kit.ts'
+import { History, remove, set, type Site, type Work } from '../../test/support/conflicts/conflicts.test-kit.ts'
 
 describe('below the log', () => {
   const rules: readonly RuleDeclaration[] = [{ rule: 'field' }, { rule: 'delete' }, { rule: 'claim' }]

@@ -5,7 +5,7 @@ import { record } from '../crdt/types/record.ts'
 import { text } from '../crdt/types/text.ts'
 import type { RuleDeclaration } from './rule-set.ts'
 import { caseKey } from './keys.ts'
-import { begin, remove, set, type Work } from '../../test/conflicts/conflicts.test-kit.ts'
+import { begin, remove, set, type Work } from '../../test/support/conflicts/conflicts.test-kit.ts'
 
 /** More than a write is compared with. */
 const many = 300

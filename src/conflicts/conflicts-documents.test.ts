@@ -4,7 +4,7 @@ import { describe, expect, test } from 'vitest'
 import * as Y from 'yjs'
 import { automergeDoc, doc } from '../crdt/types/doc.ts'
 import { text, ydoc } from '../crdt/types/text.ts'
-import { begin, type Work } from '../../test/conflicts/conflicts.test-kit.ts'
+import { begin, type Work } from '../../test/support/conflicts/conflicts.test-kit.ts'
 
 /** The document of the stories. */
 interface Fields {

@@ -4,7 +4,7 @@ import { record } from '../crdt/types/record.ts'
 import type { Conflict } from './decide/evidence.ts'
 import type { RuleDeclaration } from './rule-set.ts'
 import { findingRows } from './conflicts.ts'
-import { begin, set, type History, type Site } from '../../test/conflicts/conflicts.test-kit.ts'
+import { begin, set, type History, type Site } from '../../test/support/conflicts/conflicts.test-kit.ts'
 
 const rule: RuleDeclaration = { rule: 'exclusive', field: 'status', values: [['done', 'cancelled']] }
 const done = set('t', { status: 'done' })

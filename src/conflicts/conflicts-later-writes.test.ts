@@ -11,9 +11,10 @@ import type { Conflict } from './decide/evidence.ts'
 import type { PolicyDeclaration } from './decide/policy.ts'
 import type { Choice } from './record/choice.ts'
 import { defaultRules, type RuleDeclaration } from './rule-set.ts'
-import { History, begin, remove, set, type Site, type Work } from '../../test/conflicts/conflicts.test-kit.ts'
-import { storyOf } from '../../test/conflicts/conflicts.test-model.ts'
-import { hiddenWrites } from '../../test/conflicts/later-writes.test-model.ts'
+import { History, begin, remove, set, type Site, type Work } from '../../test/support/conflicts/conflicts.test-kit.ts'
+import { storyOf } from '../../test/support/conflicts/conflicts.test-model.ts'
+import { hiddenWrites } from '../../test/support/conflicts/later-writes.test-model.ts'
+import { isFullSize, seeds } from '../../test/support/random-runs.ts'
 
 const field: RuleDeclaration = { rule: 'field' }
 
@@ -362,16 +363,14 @@ function decideAtRandom(site: Site, chance: Prng): void {
   }
 }
 
-const histories = Number(process.env['SKEIN_HISTORIES'] ?? 300)
-
-test(`[M16] in ${histories} random histories, no site ever shows a decision in place of a later write`, () => {
+test('[M16] in random histories, no site ever shows a decision in place of a later write', () => {
   const policies: readonly (readonly PolicyDeclaration[])[] = [
     [],
     [{ name: 'newest', settle: 'keep-last' }],
     [{ name: 'oldest', settle: 'keep-first', afterMs: 2_000 }],
   ]
   const repairs = new Set<string>()
-  for (let seed = Number(process.env['SKEIN_FROM'] ?? 1), left = histories; left > 0; seed++, left--) {
+  for (const seed of seeds(40, 300)) {
     const chance = prng(seed)
     const history = new History(3)
     history.sites[0]?.declare(defaultRules, 1, { policies: chance.pick(policies) })
@@ -399,7 +398,7 @@ test(`[M16] in ${histories} random histories, no site ever shows a decision in p
     history.sites.forEach(check)
     for (const { delta } of history.written) repairs.add(delta.reason ?? '')
   }
-  if (histories < 300) return
+  if (!isFullSize) return
   // The histories reach both repairs.
   expect([...repairs]).toEqual(
     expect.arrayContaining(['a later write replaces the decision', 'two decisions picked different sides']),

@@ -16,10 +16,11 @@ import type { Choice } from './record/choice.ts'
 import type { Conflict } from './decide/evidence.ts'
 import type { RuleDeclaration } from './rule-set.ts'
 import { caseKey } from './keys.ts'
-import { conflictsOf, storyOf } from '../../test/conflicts/conflicts.test-model.ts'
-import { hiddenWrites } from '../../test/conflicts/later-writes.test-model.ts'
-import { invariantDifferences, isInvariant } from '../../test/conflicts/invariants.test-model.ts'
-import { History, type Site } from '../../test/conflicts/conflicts.test-kit.ts'
+import { conflictsOf, storyOf } from '../../test/support/conflicts/conflicts.test-model.ts'
+import { hiddenWrites } from '../../test/support/conflicts/later-writes.test-model.ts'
+import { invariantDifferences, isInvariant } from '../../test/support/conflicts/invariants.test-model.ts'
+import { History, type Site } from '../../test/support/conflicts/conflicts.test-kit.ts'
+import { isFullSize, seeds } from '../../test/support/random-runs.ts'
 
 const rules: readonly RuleDeclaration[] = [
   { rule: 'field' },
@@ -270,12 +271,8 @@ function short(name: string): string {
 }
 
 describe('findings and the naive oracle', () => {
-  const seeds = Number(process.env['SKEIN_HISTORIES'] ?? 400)
-  const from = Number(process.env['SKEIN_FROM'] ?? 1)
-
   test(
-    `[M1] ${seeds} random histories come to exactly the conflicts that the oracle finds in them`,
-    { timeout: Math.max(600_000, seeds * 1_500) },
+    '[M1] random histories come to exactly the conflicts that the oracle finds in them',
     () => {
       let cases = 0
       let open = 0
@@ -284,7 +281,7 @@ describe('findings and the naive oracle', () => {
       let reopened = 0
       let repeated = 0
       const kinds = new Map<string, number>()
-      for (let seed = from; seed < from + seeds; seed++) {
+      for (const seed of seeds(60, 2_000)) {
         const history = play(seed)
         const wrong = differences(history)
         if (wrong.length > 0) expect.fail(`seed ${seed}: ${wrong.join('\n')}\n${storyOf(history.written)}`)
@@ -299,9 +296,8 @@ describe('findings and the naive oracle', () => {
           if (state === 'open') open++
         }
       }
-      if (process.env['SKEIN_HISTORIES'] !== undefined)
-        console.log({ cases, open, silent, contradictory, reopened, repeated }, kinds)
-      if (seeds < 400) return
+      expect(Math.min(open, cases - open)).toBeGreaterThan(0)
+      if (!isFullSize) return
       // It compared something: every rule, cases of both states, and histories without any.
       expect([...kinds.keys()].sort()).toEqual(
         rules
@@ -309,7 +305,7 @@ describe('findings and the naive oracle', () => {
           .filter((rule, at, all) => all.indexOf(rule) === at)
           .sort(),
       )
-      expect(Math.min(open, cases - open, silent, contradictory, reopened, repeated)).toBeGreaterThan(0)
+      expect(Math.min(silent, contradictory, reopened, repeated)).toBeGreaterThan(0)
     },
   )
 })

@@ -11,8 +11,8 @@ import type { CrdtType } from '../crdt/type.ts'
 import type { Choice } from './record/choice.ts'
 import type { Conflict } from './decide/evidence.ts'
 import { ruleKinds } from './rules/all-rules.ts'
-import { begin, remove, set, type Beginning, type Work } from '../../test/conflicts/conflicts.test-kit.ts'
-import { faults } from '../../test/replica/rows.test-kit.ts'
+import { begin, remove, set, type Beginning, type Work } from '../../test/support/conflicts/conflicts.test-kit.ts'
+import { faults } from '../../test/support/replica/rows.test-kit.ts'
 
 /** A partition, two histories, and the heal. */
 interface Story extends Beginning {
@@ -321,7 +321,7 @@ function play(story: Story): string {
 
 describe('rules', () => {
   test('[M2] every rule raises and settles its conflict as in the stored stories', async () => {
-    // A detector works outside of the pure core: see src/node/conflicts/detection.test.ts.
+    // A detector works outside of the pure core: see src/node/conflicts/detection.slow.test.ts.
     expect([...stories.map(({ rule }) => rule.rule), 'meaning'].sort()).toEqual(
       ruleKinds.map(({ name }) => name).sort(),
     )

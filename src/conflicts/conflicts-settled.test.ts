@@ -10,8 +10,8 @@ import { set as elements } from '../crdt/types/set.ts'
 import { versionOf } from '../crdt/version.ts'
 import { choiceDigest, choiceIn, choiceValue, type Choice } from './record/choice.ts'
 import type { Conflict } from './decide/evidence.ts'
-import { History, begin, clash, remove, set, startMs } from '../../test/conflicts/conflicts.test-kit.ts'
-import type { Site, Work } from '../../test/conflicts/conflicts.test-kit.ts'
+import { History, begin, clash, remove, set, startMs } from '../../test/support/conflicts/conflicts.test-kit.ts'
+import type { Site, Work } from '../../test/support/conflicts/conflicts.test-kit.ts'
 
 /** Says who has something, for a minute. */
 const lease =

@@ -15,8 +15,8 @@ import { defaultRuleSet, declareRules, rulesType, type RuleSet } from './rule-se
 import { rulesKey } from './keys.ts'
 import type { TypeOperation } from '../crdt/type.ts'
 import { findingRows } from './conflicts.ts'
-import { History, begin, clash, fieldRule, remove, set } from '../../test/conflicts/conflicts.test-kit.ts'
-import type { Beginning, Site, Work } from '../../test/conflicts/conflicts.test-kit.ts'
+import { History, begin, clash, fieldRule, remove, set } from '../../test/support/conflicts/conflicts.test-kit.ts'
+import type { Beginning, Site, Work } from '../../test/support/conflicts/conflicts.test-kit.ts'
 import { beginPurge, purgeLog } from '../replica/purge.ts'
 import type { Space } from '../replica/space.ts'
 

@@ -8,7 +8,7 @@ import {
   type Beginning,
   type Site,
   type Work,
-} from '../../test/conflicts/conflicts.test-kit.ts'
+} from '../../test/support/conflicts/conflicts.test-kit.ts'
 import { counter } from '../crdt/types/counter.ts'
 import { log } from '../crdt/types/log.ts'
 import { record } from '../crdt/types/record.ts'

@@ -1,4 +1,3 @@
-import fc from 'fast-check'
 import { unpack } from 'msgpackr'
 import { describe, expect, test } from 'vitest'
 import { toHex } from '../base/bytes.ts'
@@ -9,6 +8,8 @@ import { pathOf } from './merge-cell.ts'
 import { advanceChain, decodeDelta, encodeDelta, follows, linkTo, startChain } from './delta.ts'
 import type { CellWrite, Delta } from './delta.ts'
 import { bytesOf, originId } from './dot.ts'
+import { fc } from '../../test/support/fast-check.ts'
+import { sized } from '../../test/support/random-runs.ts'
 
 const [a, b] = [originId('a'.repeat(32)), originId('b'.repeat(32))]
 
@@ -91,9 +92,9 @@ describe('a delta', () => {
           expect(error).toBeInstanceOf(SkeinError)
         }
       }),
-      { numRuns: 5000 },
+      { numRuns: sized(1500, 5000) },
     )
-    expect(taken).toBeGreaterThan(50)
+    expect(taken).toBeGreaterThan(sized(10, 50))
   })
 
   test('is malformed if it writes one cell twice', () => {

@@ -2,7 +2,6 @@
  * The laws that every type in the table must obey. Each runs over random histories. A failure names the seed and the
  * number of steps, shrunk, which is enough to reproduce it.
  */
-import fc from 'fast-check'
 import { unpack } from 'msgpackr'
 import { describe, expect, test } from 'vitest'
 import { toHex } from '../base/bytes.ts'
@@ -13,14 +12,23 @@ import type { Value } from '../base/value.ts'
 import { pathOf, pathValue } from './merge-cell.ts'
 import { decodeDelta, encodeDelta, type CellWrite, type Delta } from './delta.ts'
 import type { Dot } from './dot.ts'
-import { State } from '../../test/crdt/state.test-model.ts'
+import { State } from '../../test/support/crdt/state.test-model.ts'
 import type { CrdtType } from './type.ts'
 import { types, typeOf } from './types/all-types.ts'
-import { History, entryKey, inAnyOrder, origin, type Plan, type Replica } from '../../test/crdt/history.test-model.ts'
-import { twins } from '../../test/crdt/twins.test-model.ts'
+import {
+  History,
+  entryKey,
+  inAnyOrder,
+  origin,
+  type Plan,
+  type Replica,
+} from '../../test/support/crdt/history.test-model.ts'
+import { twins } from '../../test/support/crdt/twins.test-model.ts'
 import { anyValue } from '../../packages/testing/sim/crdt-workload.ts'
+import { fc } from '../../test/support/fast-check.ts'
+import { sized } from '../../test/support/random-runs.ts'
 
-const runs = 40
+const runs = sized(8, 200)
 
 function forAll(law: (plan: Plan) => void, numRuns: number = runs): void {
   const plans = fc.record({ seed: fc.integer(), steps: fc.integer({ min: 1, max: 30 }), restarts: fc.boolean() })

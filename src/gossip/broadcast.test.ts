@@ -1,10 +1,10 @@
-import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { limits } from '../base/limits.ts'
 import type { Dot, NodeId, SpaceId } from '../wire/frame.ts'
 import { Broadcast, lanBroadcast, type BroadcastInput, type BroadcastOutput } from './broadcast.ts'
-import { nodeId, originOf, type Overlay, Overlays, space } from '../../test/gossip/fleet.test-kit.ts'
+import { nodeId, originOf, type Overlay, Overlays, space } from '../../test/support/gossip/fleet.test-kit.ts'
 import { Roster, rings } from './roster.ts'
+import { fc } from '../../test/support/fast-check.ts'
 
 const other = '00000000000000bb' as SpaceId
 

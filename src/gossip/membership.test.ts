@@ -1,13 +1,14 @@
 import { placeIn } from './member-table.ts'
-import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { limits } from '../base/limits.ts'
 import { prng } from '../base/prng.ts'
 import type { MemberState, MemberStatement, NodeId } from '../wire/frame.ts'
-import { Fleet, nodeId } from '../../test/gossip/fleet.test-kit.ts'
+import { Fleet, nodeId } from '../../test/support/gossip/fleet.test-kit.ts'
 import { Membership, type MembershipFrame, type MembershipOutput } from './membership.ts'
 import { News } from './news.ts'
 import { lanTiming } from './timing.ts'
+import { fc } from '../../test/support/fast-check.ts'
+import { sized } from '../../test/support/random-runs.ts'
 
 const a = nodeId(1)
 const b = nodeId(2)
@@ -143,9 +144,9 @@ describe('lists', () => {
     expect(listFor(gone[0] as NodeId, 600_000)).toEqual(expect.arrayContaining([a, ...gone]))
   })
 
-  test('[G7] two hundred nodes that each join through a random one soon know each other', () => {
+  test('[G7] many nodes that each join through a random one soon know each other', () => {
     const fleet = new Fleet(4)
-    const nodes = Array.from({ length: 200 }, (_, at) => nodeId(at))
+    const nodes = Array.from({ length: sized(80, 200) }, (_, at) => nodeId(at))
     for (const [at, node] of nodes.entries()) {
       fleet.start(node)
       if (at > 0) fleet.meet(node, nodes[fleet.random.below(at)] as NodeId)

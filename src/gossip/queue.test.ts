@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import type { SpaceId } from '../wire/frame.ts'
-import { nodeId, originOf, space } from '../../test/gossip/fleet.test-kit.ts'
+import { nodeId, originOf, space } from '../../test/support/gossip/fleet.test-kit.ts'
 import { PeerQueue } from './queue.ts'
 
 const other = '00000000000000bb' as SpaceId

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import type { NodeId, SpaceId } from '../wire/frame.ts'
-import { nodeId, space } from '../../test/gossip/fleet.test-kit.ts'
+import { nodeId, space } from '../../test/support/gossip/fleet.test-kit.ts'
 import { Roster, rings, type RosterMember } from './roster.ts'
 
 const other = '00000000000000bb' as SpaceId

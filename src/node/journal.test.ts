@@ -4,8 +4,8 @@ import { expect, test } from 'vitest'
 import { openMemoryStore, type MemoryStore } from '../store/memory-store.ts'
 import { Journal, keptMs, minuteMs, type JournalHost } from './journal.ts'
 import type { SkeinNode } from './node.ts'
-import { MemoryNetwork } from '../../test/transport/memory-transport.test-kit.ts'
-import { Fleet } from '../../test/node/tasks/clocks.test-kit.ts'
+import { MemoryNetwork } from '../../test/support/transport/memory-transport.test-kit.ts'
+import { Fleet } from '../../test/support/node/tasks/clocks.test-kit.ts'
 
 /** A clock and the rows of a store. */
 class Host implements JournalHost {

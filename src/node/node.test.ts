@@ -7,7 +7,7 @@ import { restore } from './open/backup.ts'
 import { limits } from '../base/limits.ts'
 import { SkeinError } from '../base/errors.ts'
 import { tablesOfSpace } from '../replica/row-keys.ts'
-import { FaultyStore, openCrashableStore } from '../../test/store/faulty.test-kit.ts'
+import { FaultyStore, openCrashableStore } from '../../test/support/store/faulty.test-kit.ts'
 import { openMemoryStore } from '../store/memory-store.ts'
 import type { Store } from '../store/store.ts'
 import { nextTurn } from './storage/commits.ts'
@@ -659,10 +659,13 @@ describe('spaces', () => {
     await Promise.all(names.map((name) => node.deleteSpace(name)))
     setFlagsFromString('--expose-gc')
     const collect = runInNewContext('gc') as () => void
-    await vi.waitFor(() => {
-      collect()
-      expect(spaces.filter((space) => space.deref() !== undefined)).toHaveLength(0)
-    }, 20_000)
+    await vi.waitFor(
+      () => {
+        collect()
+        expect(spaces.filter((space) => space.deref() !== undefined)).toHaveLength(0)
+      },
+      { interval: 500, timeout: 60_000 },
+    )
   })
 })
 

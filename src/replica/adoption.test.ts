@@ -1,10 +1,10 @@
 /** The rows of a snapshot that is being adopted. */
 import { expect, test } from 'vitest'
-import { State } from '../../test/crdt/state.test-model.ts'
+import { State } from '../../test/support/crdt/state.test-model.ts'
 import { register } from '../crdt/types/register.ts'
 import { Buckets, Staging, chunkKey } from './adoption.ts'
 import type { Replica } from './replica.ts'
-import { MapRows, commit, openReplica } from '../../test/replica/rows.test-kit.ts'
+import { MapRows, commit, openReplica } from '../../test/support/replica/rows.test-kit.ts'
 
 test('a snapshot can be staged before the last rows of the previous one are deleted', () => {
   const rows = new MapRows()

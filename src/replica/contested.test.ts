@@ -3,8 +3,9 @@ import { prng } from '../base/prng.ts'
 import type { CrdtType, TypeOperation } from '../crdt/type.ts'
 import { types } from '../crdt/types/all-types.ts'
 import type { Replica } from './replica.ts'
-import { MapRows, commit, openReplica } from '../../test/replica/rows.test-kit.ts'
+import { MapRows, commit, openReplica } from '../../test/support/replica/rows.test-kit.ts'
 import type { Space } from './space.ts'
+import { seeds, sized } from '../../test/support/random-runs.ts'
 
 const record = types.find(({ name }) => name === 'record') as CrdtType
 const key = 'entry'
@@ -33,7 +34,7 @@ function pass(from: Site, to: Site, nowMs: number): void {
 
 test('whether a record hides a concurrent value is the same after each change as after reading all cells', () => {
   const found = { yes: 0, no: 0 }
-  for (let seed = 1; seed <= 150; seed++) {
+  for (const seed of seeds(30, 150)) {
     const chance = prng(seed)
     const sites = [siteOf('a'), siteOf('b')]
     for (let step = 0; step < 60; step++) {
@@ -64,5 +65,5 @@ test('whether a record hides a concurrent value is the same after each change as
       }
     }
   }
-  expect(Math.min(found.yes, found.no)).toBeGreaterThan(2_000)
+  expect(Math.min(found.yes, found.no)).toBeGreaterThan(sized(300, 2_000))
 })

@@ -1,6 +1,6 @@
-import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { Context, type NumberedDot } from './context.ts'
+import { fc } from '../../test/support/fast-check.ts'
 
 const changes: fc.Arbitrary<NumberedDot[]> = fc.array(
   fc.tuple(fc.oneof(fc.nat(40), fc.nat(3000), fc.nat(2 ** 21)), fc.oneof(fc.constant(0), fc.nat(2 ** 40))),

@@ -1,7 +1,7 @@
 /**
  * Forks: two histories under the name of one origin, because the memory of a running node was cloned or a peer lies. These
  * functions compare what two replicas know of an origin and decide what follows. They change nothing. The rules are in
- * docs/internals/decisions/sync.md, 10 to 15, and test/model checks them.
+ * docs/internals/decisions/sync.md, 10 to 15, and test/model-check checks them.
  */
 import { compareBytes, equalBytes } from '../base/bytes.ts'
 import { limits } from '../base/limits.ts'

@@ -1,11 +1,11 @@
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { limits } from '../base/limits.ts'
 import { originId, type OriginId, type Vector } from '../crdt/dot.ts'
 import type { NodeId } from '../wire/frame.ts'
 import { MemberDisks } from './member-disks.ts'
+import { fc } from '../../test/support/fast-check.ts'
 
 const originOf = (at: number): OriginId => originId(at.toString(16).padStart(32, '0'))
 const nodes = ['a', 'b', 'c'].map((name) => name.repeat(16) as NodeId)

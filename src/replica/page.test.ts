@@ -1,4 +1,3 @@
-import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { utf8 } from '../base/bytes.ts'
 import { encodeValue } from '../base/msgpack.ts'
@@ -9,7 +8,9 @@ import { StoredEntry } from './entry.ts'
 import { Names, encodeOrigin } from './names.ts'
 import { CellPage } from './page.ts'
 import { table } from './row-keys.ts'
-import { MapRows } from '../../test/replica/rows.test-kit.ts'
+import { MapRows } from '../../test/support/replica/rows.test-kit.ts'
+import { fc } from '../../test/support/fast-check.ts'
+import { sized } from '../../test/support/random-runs.ts'
 
 const numbers = {
   origins: new Names<OriginId>(table.origin, encodeOrigin),
@@ -140,7 +141,7 @@ test('[R5] a page holds the cells that were written to it, in order, also after 
       }
       for (const [view, copy] of views) expect(view).toEqual(copy)
     }),
-    { numRuns: 300 },
+    { numRuns: sized(60, 300) },
   )
 })
 

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { MapRows, commit, faults, openReplica } from '../../test/replica/rows.test-kit.ts'
+import { MapRows, commit, faults, openReplica } from '../../test/support/replica/rows.test-kit.ts'
 import { deltaAt, ruleView, sawUpTo } from '../conflicts/rules/space-view.ts'
 import { register } from '../crdt/types/register.ts'
 import type { TypeOperation } from '../crdt/type.ts'

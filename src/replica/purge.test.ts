@@ -5,7 +5,7 @@ import { rootPath } from '../crdt/merge-cell.ts'
 import { originId } from '../crdt/dot.ts'
 import { purgeKey, purgeType } from './purge-record.ts'
 import { beginPurge } from './purge.ts'
-import { MapRows, openReplica } from '../../test/replica/rows.test-kit.ts'
+import { MapRows, openReplica } from '../../test/support/replica/rows.test-kit.ts'
 
 test('a purge names everything that was seen, however many origins a space has, and the next one replaces it', () => {
   const replica = openReplica(new MapRows())

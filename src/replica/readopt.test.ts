@@ -8,7 +8,7 @@ import { Buckets, Staging } from './adoption.ts'
 import { readopt } from './readopt.ts'
 import { localKey } from './row-keys.ts'
 import type { Received, Replica } from './replica.ts'
-import { MapRows, commit, openReplica } from '../../test/replica/rows.test-kit.ts'
+import { MapRows, commit, openReplica } from '../../test/support/replica/rows.test-kit.ts'
 
 const nowMs = 1_800_000_000_000
 

@@ -1,7 +1,7 @@
 import { describe, expect, test, vi } from 'vitest'
 import { limits } from '../base/limits.ts'
 import { prng } from '../base/prng.ts'
-import { State } from '../../test/crdt/state.test-model.ts'
+import { State } from '../../test/support/crdt/state.test-model.ts'
 import { decodeDelta, encodeDelta, linkTo, type CellWrite, type Delta } from '../crdt/delta.ts'
 import type { Dot, OriginId } from '../crdt/dot.ts'
 import { set } from '../crdt/types/set.ts'
@@ -9,7 +9,7 @@ import { register } from '../crdt/types/register.ts'
 import { missing } from './catch-up.ts'
 import type { Received, Replica } from './replica.ts'
 import type { Space } from './space.ts'
-import { MapRows, bodyOf, commit, faults, openReplica } from '../../test/replica/rows.test-kit.ts'
+import { MapRows, bodyOf, commit, faults, openReplica } from '../../test/support/replica/rows.test-kit.ts'
 
 const nowMs = 1_800_000_000_000
 

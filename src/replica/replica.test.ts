@@ -6,7 +6,7 @@ import { limits } from '../base/limits.ts'
 import { prng, type Prng } from '../base/prng.ts'
 import { sameDot, type Sibling } from '../crdt/merge-cell.ts'
 import { cellKey, type ChangeSet } from '../crdt/change.ts'
-import { State } from '../../test/crdt/state.test-model.ts'
+import { State } from '../../test/support/crdt/state.test-model.ts'
 import { decodeDelta } from '../crdt/delta.ts'
 import { originId, type Vector } from '../crdt/dot.ts'
 import { Latest } from '../crdt/latest.ts'
@@ -33,7 +33,8 @@ import {
   openReplica,
   rowsIn,
   snapshotOf,
-} from '../../test/replica/rows.test-kit.ts'
+} from '../../test/support/replica/rows.test-kit.ts'
+import { seeds } from '../../test/support/random-runs.ts'
 
 const nowMs = 1_800_000_000_000
 
@@ -796,8 +797,8 @@ describe('a list that follows its cells', () => {
     expect(followed).toEqual(read(openReplica(rows).open('s'), 'k', list))
   }
 
-  test('reads like one that was built anew: 60 seeds', () => {
-    for (let seed = 1; seed <= 60; seed++) edit(seed)
+  test('reads like one that was built anew', () => {
+    for (const seed of seeds(12, 60)) edit(seed)
   })
 
   /** Transactions of many steps, read from inside and outside meanwhile. Some are abandoned, and some undo their own steps. */
@@ -876,8 +877,8 @@ describe('a list that follows its cells', () => {
     expect(before - heldBytes()).toBeLessThan(2 * weighed)
   })
 
-  test('reads the same within transactions and after them: 25 seeds', () => {
-    for (let seed = 1; seed <= 25; seed++) {
+  test('reads the same within transactions and after them', () => {
+    for (const seed of seeds(5, 25)) {
       transact(seed, list, (at) => ({ at, values: [at] }), 'remove')
       transact(seed, text, (at) => ({ at, text: String(at % 10) }), 'delete')
     }
@@ -885,16 +886,13 @@ describe('a list that follows its cells', () => {
 })
 
 describe('random histories', () => {
-  test.each([1, 101, 201, 301])(
-    '[R10] equal vectors, equal bytes, equal to the definition: 100 seeds from %i',
-    (first) => {
-      for (let seed = first; seed < first + 100; seed++) {
-        try {
-          story(seed)
-        } catch (error) {
-          throw new Error(`seed ${seed}`, { cause: error })
-        }
+  test('[R10] equal vectors, equal bytes, equal to the definition', () => {
+    for (const seed of seeds(50, 400)) {
+      try {
+        story(seed)
+      } catch (error) {
+        throw new Error(`seed ${seed}`, { cause: error })
       }
-    },
-  )
+    }
+  })
 })

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { MapRows, commit, openReplica } from '../../test/replica/rows.test-kit.ts'
+import { MapRows, commit, openReplica } from '../../test/support/replica/rows.test-kit.ts'
 import { buildIndexes } from '../../packages/testing/sim/indexes.ts'
 import { prng } from '../base/prng.ts'
 import type { Value } from '../base/value.ts'
@@ -11,6 +11,7 @@ import { table, tableRange } from './row-keys.ts'
 import { fromFixedPoint, type IndexDefinition, type SecondaryIndex } from './secondary-index.ts'
 import type { IndexObserver } from './space-indexes.ts'
 import type { Space } from './space.ts'
+import { firstSeed, sized } from '../../test/support/random-runs.ts'
 
 const byValue: IndexDefinition = {
   signature: 'by value',
@@ -90,11 +91,11 @@ test('encoded values sort as the values do, and none is a prefix of another', ()
 })
 
 test('[M30] the index agrees with the entries through unstored batches and crashes', () => {
-  const random = prng(7)
+  const random = prng(firstSeed + 6)
   let node = new Node(new MapRows(), [byValue])
   let model = new Map<string, number>()
   let stored = new Map(model)
-  for (let step = 0; step < 1_500; step++) {
+  for (let step = 0; step < sized(400, 1_500); step++) {
     const key = `k-${random.below(20)}`
     const value = random.chance(0.25) ? undefined : random.below(4)
     node.write(key, value)

@@ -4,7 +4,7 @@ import { Reader, Writer } from '../base/msgpack.ts'
 import { cellKey } from '../crdt/change.ts'
 import type { Sibling } from '../crdt/merge-cell.ts'
 import { originId } from '../crdt/dot.ts'
-import { MapRows } from '../../test/replica/rows.test-kit.ts'
+import { MapRows } from '../../test/support/replica/rows.test-kit.ts'
 import { spaceRange, table } from './row-keys.ts'
 import { Tree, digest, leafCount, leafOf, writeSum } from './tree.ts'
 

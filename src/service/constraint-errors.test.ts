@@ -1,7 +1,7 @@
 /** Rejections by invariants over the stream: what they reveal, and how they treat groups of writes. */
 import { expect, test } from 'vitest'
-import { served, temporary } from '../../test/service/http/server.test-kit.ts'
-import { StreamClient } from '../../test/service/http/stream.test-kit.ts'
+import { served, temporary } from '../../test/support/service/http/server.test-kit.ts'
+import { StreamClient } from '../../test/support/service/http/stream.test-kit.ts'
 import { defineSpace } from '../node/api/define-space.ts'
 import { openNode } from '../node/open/open.ts'
 import { TokenStore } from './tokens.ts'

@@ -7,9 +7,9 @@ import { OriginLog } from '../replica/log.ts'
 import type { SpaceHandle } from '../node/api/space-handle.ts'
 import { TokenStore } from './tokens.ts'
 import { Idempotency } from './idempotency.ts'
-import { served, temporary, type Asking } from '../../test/service/http/server.test-kit.ts'
+import { served, temporary, type Asking } from '../../test/support/service/http/server.test-kit.ts'
 import { Service } from './service.ts'
-import { StreamClient } from '../../test/service/http/stream.test-kit.ts'
+import { StreamClient } from '../../test/support/service/http/stream.test-kit.ts'
 
 test('a record is written, read and deleted', async () => {
   await using it = await served(await openNode({ memory: true }))

@@ -4,7 +4,7 @@ import { expect, test } from 'vitest'
 import { prng, type Prng } from '../base/prng.ts'
 import { openNode } from '../node/open/open.ts'
 import type { SpaceHandle } from '../node/api/space-handle.ts'
-import { served, temporary } from '../../test/service/http/server.test-kit.ts'
+import { served, temporary } from '../../test/support/service/http/server.test-kit.ts'
 
 /** A time between two writes. */
 async function between(): Promise<number> {

@@ -1,6 +1,6 @@
-/** Single requests that would keep all other callers waiting. `npm run hostile -- --steps` looks for further ones. */
+/** Single requests that would keep all other callers waiting. `npm run test:suite -- abuse --steps` looks for further ones. */
 import { expect, test } from 'vitest'
-import { served } from '../../test/service/http/server.test-kit.ts'
+import { served } from '../../test/support/service/http/server.test-kit.ts'
 import { SkeinError } from '../base/errors.ts'
 import { openNode } from '../node/open/open.ts'
 import { problemOf } from './problem.ts'

@@ -4,12 +4,13 @@ import { limits } from '../base/limits.ts'
 import { prng } from '../base/prng.ts'
 import { openNode } from '../node/open/open.ts'
 import { localKey } from '../replica/row-keys.ts'
-import { FaultyStore, openCrashableStore } from '../../test/store/faulty.test-kit.ts'
+import { FaultyStore, openCrashableStore } from '../../test/support/store/faulty.test-kit.ts'
 import { openMemoryStore } from '../store/memory-store.ts'
 import type { Store } from '../store/store.ts'
 import { SkeinNode } from '../node/node.ts'
 import { Idempotency } from './idempotency.ts'
-import { served, temporary, type Ask } from '../../test/service/http/server.test-kit.ts'
+import { served, temporary, type Ask } from '../../test/support/service/http/server.test-kit.ts'
+import { seeds } from '../../test/support/random-runs.ts'
 
 const incr = { type: 'counter', op: 'incr', by: 1 }
 const path = '/v1/spaces/s/entries/n/ops'
@@ -69,7 +70,7 @@ test('a kept answer survives a restart together with its write', async () => {
 })
 
 test('after a power failure either a write and its kept answer exist, or neither', async () => {
-  for (let seed = 1; seed <= 10; seed++) {
+  for (const seed of seeds(3, 10)) {
     const store = openCrashableStore()
     const node = await nodeOn(store, '0000000000000001')
     const it = await served(node)

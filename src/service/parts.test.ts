@@ -6,8 +6,8 @@ import { connect } from '../../packages/client/index.ts'
 import { openNode } from '../node/open/open.ts'
 import type { SpaceHandle } from '../node/api/space-handle.ts'
 import { TokenStore } from './tokens.ts'
-import { served, temporary, type Ask } from '../../test/service/http/server.test-kit.ts'
-import { StreamClient } from '../../test/service/http/stream.test-kit.ts'
+import { served, temporary, type Ask } from '../../test/support/service/http/server.test-kit.ts'
+import { StreamClient } from '../../test/support/service/http/stream.test-kit.ts'
 
 const count = limits.readCells + 1
 const items = Array.from({ length: count }, (_, at) => at)

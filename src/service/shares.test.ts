@@ -5,11 +5,11 @@ import { connect, type Socket } from 'node:net'
 import { expect, test, vi } from 'vitest'
 import { limits } from '../base/limits.ts'
 import { openNode } from '../node/open/open.ts'
-import { authority, certificateOf } from '../../test/transport/certificates.test-kit.ts'
+import { authority, certificateOf } from '../../test/support/transport/certificates.test-kit.ts'
 import { TokenStore } from './tokens.ts'
-import { served, temporary, type Served } from '../../test/service/http/server.test-kit.ts'
+import { served, temporary, type Served } from '../../test/support/service/http/server.test-kit.ts'
 import { Shares } from './shares.ts'
-import { StreamClient } from '../../test/service/http/stream.test-kit.ts'
+import { StreamClient } from '../../test/support/service/http/stream.test-kit.ts'
 
 // The real numbers would take a minute.
 Object.assign(limits, { httpConnections: 256, httpStreams: 128, httpWatches: 2048 })

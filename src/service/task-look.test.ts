@@ -1,7 +1,7 @@
 /** Questions that can be answered in seconds: what is there now, the risk, and the recommended answer first. */
 import { expect, test } from 'vitest'
 import { openWorld, type Found, type System } from '../../packages/world/index.ts'
-import { served } from '../../test/service/http/server.test-kit.ts'
+import { served } from '../../test/support/service/http/server.test-kit.ts'
 import { openNode } from '../node/open/open.ts'
 import type { TaskView } from '../tasks/view.ts'
 

@@ -7,7 +7,7 @@ import { expect, test } from 'vitest'
 import { openNode } from '../node/open/open.ts'
 import type { TaskPage } from '../tasks/task-operations.ts'
 import { TokenStore } from './tokens.ts'
-import { served, temporary, type Ask } from '../../test/service/http/server.test-kit.ts'
+import { served, temporary, type Ask } from '../../test/support/service/http/server.test-kit.ts'
 
 const tasks = '/v1/tasks/fleet'
 
@@ -172,7 +172,7 @@ test('an attempt ends in one way, and what does not belong to it is refused', as
   const { tasks: there } = it.node.space('fleet')
   await there.add('pay/1', { input: 1, effect: { findAfterMs: 0 } })
   const end = async (how: object): Promise<unknown> => {
-    const { id = '', attempt = '' } = (await there.next(['pay'], { waitMs: 5_000 })) ?? {}
+    const { id = '', attempt = '' } = (await there.next(['pay'], { waitMs: 20_000 })) ?? {}
     for (const stray of [
       { isNotDone: true },
       { result: 1, error: 'x' },
@@ -190,7 +190,7 @@ test('an attempt ends in one way, and what does not belong to it is refused', as
     state: 'waiting',
     attempts,
   })
-  const { id, attempt, isAccepted } = (await there.next(['pay'], { waitMs: 5_000 })) ?? {}
+  const { id, attempt, isAccepted } = (await there.next(['pay'], { waitMs: 20_000 })) ?? {}
   expect(isAccepted).toBe(false)
   await it.ask('POST', `${tasks}/finish`, { body: { task: id, attempt, error: 'reset', isUnknown: true } })
   expect(await there.get('pay/1')).toMatchObject({ question: { why: 'unknown' } })

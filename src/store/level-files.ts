@@ -435,7 +435,7 @@ export async function verifyLevelFiles(dir: string, options: VerifyOptions): Pro
   const manifestName = named?.[1]
   const manifest = manifestName === undefined ? undefined : await read(manifestName)
   if (manifestName === undefined || manifest === undefined) {
-    damages.push({ file: 'it names no manifest that exists', offset: 0, what: 'it names no manifest that is there' })
+    damages.push({ file: 'CURRENT', offset: 0, what: 'it names no manifest that is there' })
     return report()
   }
   const version: Version = { log: 0, previousLog: 0, tables: new Map() }

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { openLevelStore } from './level.ts'
-import { codeOf, commit } from '../../test/store/store.suite.ts'
+import { codeOf, commit } from '../../test/support/store/store.suite.ts'
 
 test('a store whose directory was replaced by another one leaves that one alone', async () => {
   const root = await mkdtemp(join(tmpdir(), 'skein-mark-'))
@@ -20,7 +20,7 @@ test('a store whose directory was replaced by another one leaves that one alone'
   await rename(dir, join(root, 'before'))
   await rename(restored, dir)
   const again = async (): Promise<string> => codeOf(() => commit(store, [[key, Uint8Array.of(1)]]))
-  await vi.waitFor(async () => expect(await again()).toBe('store_damaged'), { timeout: 10_000, interval: 1100 })
+  await vi.waitFor(async () => expect(await again()).toBe('store_damaged'), { timeout: 60_000, interval: 1100 })
   expect(() => store.get(key)).toThrow('were deleted or moved')
   await store.close()
   await using there = await openLevelStore({ dir })

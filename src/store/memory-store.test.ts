@@ -2,9 +2,9 @@ import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { expect, test } from 'vitest'
 import { prng } from '../base/prng.ts'
-import { FaultyStore, openCrashableStore } from '../../test/store/faulty.test-kit.ts'
+import { FaultyStore, openCrashableStore } from '../../test/support/store/faulty.test-kit.ts'
 import { openMemoryStore } from './memory-store.ts'
-import { codeOf, commit, storeSuite } from '../../test/store/store.suite.ts'
+import { codeOf, commit, storeSuite } from '../../test/support/store/store.suite.ts'
 
 const bytes = (...values: number[]): Uint8Array => Uint8Array.from(values)
 

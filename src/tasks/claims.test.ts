@@ -1,6 +1,6 @@
-/** Requests of one node that are answered in an unlucky order. `test/sim/arbiter.test.ts` has whole fleets. */
+/** Requests of one node that are answered in an unlucky order. `test/simulation/arbiter.scheduled.test.ts` has whole fleets. */
 import { expect, test } from 'vitest'
-import { Storage } from '../../test/sim/arbiter.ts'
+import { Storage } from '../../test/simulation/arbiter.ts'
 import { Claims, knownClaims } from './claims.ts'
 import { FleetArbiter, type Reply, type ArbiterRequest, type ArbiterSteps } from './fleet-arbiter.ts'
 import type { Clocks } from './task-index.ts'

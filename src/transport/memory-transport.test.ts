@@ -1,5 +1,5 @@
-import { MemoryNetwork } from '../../test/transport/memory-transport.test-kit.ts'
-import { transportSuite } from '../../test/transport/transport.suite.ts'
+import { MemoryNetwork } from '../../test/support/transport/memory-transport.test-kit.ts'
+import { transportSuite } from '../../test/support/transport/transport.suite.ts'
 
 transportSuite('memory', async () => {
   const network = new MemoryNetwork()

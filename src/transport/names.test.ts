@@ -1,7 +1,7 @@
 /** Names that resolve to many nodes. */
 import type { LookupAddress } from 'node:dns'
 import { expect, onTestFinished, test, vi } from 'vitest'
-import { authority, certificateOf } from '../../test/transport/certificates.test-kit.ts'
+import { authority, certificateOf } from '../../test/support/transport/certificates.test-kit.ts'
 import { withNames } from './names.ts'
 import type { Connection, ConnectionHandlers } from './transport.ts'
 import { openWsTransport } from './ws.ts'

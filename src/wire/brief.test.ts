@@ -1,10 +1,10 @@
-import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { encodeValue } from '../base/msgpack.ts'
 import { encodeDelta, type Delta } from '../crdt/delta.ts'
 import { originId, type Dot, type OriginId, type Vector } from '../crdt/dot.ts'
 import { Ranks } from '../replica/ranks.ts'
 import { briefOf, isBrief, wholeOf } from './brief.ts'
+import { fc } from '../../test/support/fast-check.ts'
 
 const origins = Array.from({ length: 40 }, (_, at) => originId(`${(at * 7919).toString(16).padStart(31, '0')}a`))
 const [writer = originId(''), ...others] = origins

@@ -1,5 +1,4 @@
 import { deflateRawSync } from 'node:zlib'
-import fc from 'fast-check'
 import { unpackMultiple } from 'msgpackr'
 import { describe, expect, test } from 'vitest'
 import { binaryString, fromHex, toHex } from '../base/bytes.ts'
@@ -9,8 +8,9 @@ import { prng } from '../base/prng.ts'
 import { originId, type OriginId } from '../crdt/dot.ts'
 import { decodePacket, encodePacket, encodePackets, frameCodecs, protocol } from './codec.ts'
 import type { Frame, NodeId } from './frame.ts'
-import { anyFrame, framesOfKind } from '../../test/wire/frames.test-kit.ts'
+import { anyFrame, framesOfKind } from '../../test/support/wire/frames.test-kit.ts'
 import { shortNameOf, shortOf, spaceIdOf } from './names.ts'
+import { fc } from '../../test/support/fast-check.ts'
 
 const space = spaceIdOf('tasks', 1)
 const kinds = Object.keys(frameCodecs) as Frame['kind'][]

@@ -10,7 +10,7 @@ import { check, type Anomaly } from './checker.ts'
 import { Cluster, type Spoken, type Way } from './cluster.ts'
 import { Nemesis, mostAstrayMs, plan, type Planned } from './faults.ts'
 import { History } from './history.ts'
-import { Resident } from './residents.ts'
+import { Resident } from './long-lived-clients.ts'
 import { Client, budgets, readAll, type Shared } from './workload.ts'
 
 export interface CampaignSettings {
@@ -31,8 +31,8 @@ export interface Campaign {
   readonly planned: readonly Planned[]
 }
 
-/** Cut links are dialled again within 15 s, and the machine may be busy. */
-const spreadsWithinMs = 18_000
+/** Twice the maximum redial delay after a partition. Must be less than `calmMs` in faults.ts. */
+const spreadsWithinMs = 30_000
 const convergesWithinMs = 60_000
 
 export async function campaign({

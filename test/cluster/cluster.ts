@@ -5,7 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { newFleetKey } from '../../src/node/security/fleet-key.ts'
 import type { Prng } from '../../src/base/prng.ts'
-import { processOf } from './dialler.ts'
+import { canTellDiallers, processOf } from './dialler.ts'
 import { Member } from './member.ts'
 import { Namespaces } from './namespaces.ts'
 import type { Network } from './network.ts'
@@ -29,6 +29,9 @@ export interface Settings {
 export type Way = 'proxies' | 'namespaces'
 /** The transport between the nodes. */
 export type Spoken = 'ws' | 'libp2p'
+
+/** Stands for the source of every connection on systems other than Linux. */
+const unknownDialler = -1
 
 interface Verified {
   readonly equal: boolean
@@ -118,6 +121,12 @@ export class Cluster {
     }
   }
 
+  /** Partitions every node from all others. Unlike `between`, it also works where the proxies cannot identify diallers. */
+  isolateAll(): void {
+    const nodes = this.members.map(({ index }) => index)
+    this.between([...nodes, unknownDialler], nodes, { cut: 'hold' })
+  }
+
   async close(): Promise<void> {
     this.#isClosed = true
     for (const member of this.members) if (member.isPaused) member.resume()
@@ -171,6 +180,7 @@ function multiaddressOf(address: string): string {
 async function proxied(members: readonly Member[], count: number, random: Prng): Promise<Proxies> {
   const proxies = new Proxies(
     (port, localPort) => {
+      if (!canTellDiallers) return unknownDialler
       const pids = members.map((member) => member.pid ?? -1)
       const pid = processOf(port, localPort, pids)
       return pid === undefined ? undefined : pids.indexOf(pid)

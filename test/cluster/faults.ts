@@ -44,7 +44,7 @@ export interface Planned {
 }
 
 /** Long enough for cut links to be dialled again, and for some claims after that. */
-const calmMs = 26_000
+const calmMs = 38_000
 
 /** Less than the minute at which nodes refuse each other. */
 export const mostAstrayMs = 20_000
@@ -52,7 +52,7 @@ export const mostAstrayMs = 20_000
 export function plan(chance: Prng, nodes: number, lengthMs: number, withClocks: boolean): Planned[] {
   const all = Array.from({ length: nodes }, (_, node) => node)
   const planned: Planned[] = []
-  const calmFromMs = lengthMs > 3 * calmMs ? Math.floor(lengthMs * 0.6) : Infinity
+  const calmFromMs = lengthMs > 2 * calmMs ? Math.floor(lengthMs * 0.45) : Infinity
   for (let atMs = 1_500; atMs < lengthMs - 1_000; atMs += 500 + chance.below(3_000)) {
     const forMs = 1_000 + chance.below(6_000)
     if (atMs + forMs > calmFromMs && atMs < calmFromMs + calmMs) continue

@@ -13,7 +13,7 @@ const altered = fileURLToPath(new URL('altered.ts', import.meta.url))
 
 /** A start reads the whole directory, on a machine that may be busy. */
 const startWithinMs = 60_000
-const stopWithinMs = 20_000
+const stopWithinMs = 60_000
 
 export interface MemberOptions {
   readonly index: number

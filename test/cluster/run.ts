@@ -1,5 +1,5 @@
 /**
- * npm run test:cluster: real nodes, a network that the test controls, and checkers that know nothing of the product.
+ * npm run test:suite -- cluster: real nodes, a network that the test controls, and checkers that know nothing of the product.
  * Two kinds of runs take turns until the time is over: the story, and campaigns of random faults. It exits with 1 after
  * any finding, and prints the seed, the faults and the few operations that show it. The directories with histories and
  * logs are kept.
@@ -14,16 +14,17 @@ import { checks, type Anomaly, type Operation } from './checker.ts'
 import type { Spoken, Way } from './cluster.ts'
 import { canTellDiallers } from './dialler.ts'
 import { whyNoNamespaces } from './namespaces.ts'
-import { story } from './story.ts'
+import { story } from './scenario.ts'
+import { skippedExitCode } from '../support/exit-codes.ts'
 
 const plants = Object.keys(alterations).filter((name) => name !== 'later-version')
 
-const help = `npm run test:cluster -- [options]
+const help = `npm run test:suite -- cluster [options]
 
   --minutes M   how long, about (2)
   --only KIND   story or campaign
   --nodes N     nodes of a fleet (the story: 3, and 8 from 5 minutes on; campaigns: 3 and 5 in turn)
-  --seed S      of the first run; those after it count on. Moments still differ from run to run
+  --seed S      of the first run (1); later runs count up. The timing still differs from run to run
   --way WAY     the network: proxies or namespaces (campaigns: every third in namespaces, where they can be made)
   --transport T what nodes speak: ws or libp2p (every fourth campaign, and a short first one, over libp2p; all else over ws)
   --plant NAME  plants a fault that must be found: ${plants.join(', ')}
@@ -89,7 +90,7 @@ function settingsOf(args: readonly string[]): Settings {
     minutes: number('minutes', 0.1, 10_000) ?? 2,
     only,
     nodes: number('nodes', 3, 16),
-    seed: Math.floor(number('seed', 0, 1e9) ?? Math.random() * 1_000_000),
+    seed: Math.floor(number('seed', 0, 1e9) ?? 1),
     way,
     transport,
     plant: typeof plant === 'string' ? plant : undefined,
@@ -99,6 +100,7 @@ function settingsOf(args: readonly string[]): Settings {
 
 /** A fleet of eight nodes needs a while on a small machine with two cores. */
 const largeFromMinutes = 5
+const storyMsPerNode = 30_000
 const campaignMs = 90_000
 const shortestCampaignMs = 15_000
 /** The first campaign, over the other transport. A transport that does not work at all fails by then. */
@@ -197,7 +199,7 @@ class Runs {
     for (const problem of problems) say(`\n  PROBLEM ${problem}`)
     if (problems.length > 0 || isWrong || this.#settings.keep) {
       this.kept++
-      say(`\n  kept    ${home}\n  again   npm run test:cluster -- ${again}`)
+      say(`\n  kept    ${home}\n  again   npm run test:suite -- cluster ${again}`)
     } else rmSync(home, { recursive: true, force: true })
   }
 }
@@ -206,13 +208,14 @@ async function main(): Promise<number> {
   const settings = settingsOf(process.argv.slice(2))
   if (!canTellDiallers) {
     say('skipped: only the tables of Linux tell which process opened a connection, and this is another system')
-    return 0
+    return skippedExitCode
   }
   const { minutes, only, seed, nodes } = settings
   const dir = mkdtempSync(join(tmpdir(), 'skein-cluster-'))
   say(`seed ${seed}, in ${dir}`)
   const startMs = performance.now()
-  const leftMs = (): number => minutes * 60_000 - (performance.now() - startMs)
+  // Planned time, not measured time, so that the same options give the same runs on every machine.
+  let leftMs = minutes * 60_000
   const runs = new Runs(settings, dir)
   const whyNot = whyNoNamespaces()
   if (whyNot !== undefined) {
@@ -221,18 +224,21 @@ async function main(): Promise<number> {
   }
   let next = seed
   if (only !== 'campaign') {
-    await runs.story(nodes ?? 3, next++)
-    if (minutes >= largeFromMinutes && nodes === undefined) await runs.story(8, next++)
+    for (const size of minutes >= largeFromMinutes && nodes === undefined ? [3, 8] : [nodes ?? 3]) {
+      await runs.story(size, next++)
+      leftMs -= size * storyMsPerNode
+    }
   }
   for (let turn = 0, goesOn = only !== 'story'; goesOn; turn++) {
     const transport = settings.transport ?? (turn % 4 === 0 ? 'libp2p' : 'ws')
     const isFirst = turn === 0 && settings.transport === undefined
-    const lengthMs = Math.min(isFirst ? firstCampaignMs : campaignMs, leftMs() - beforeAndAfterMs)
+    const lengthMs = Math.min(isFirst ? firstCampaignMs : campaignMs, leftMs - beforeAndAfterMs)
     goesOn = turn === 0 || lengthMs >= shortestCampaignMs
     if (!goesOn) break
     const way = settings.way ?? (turn % 3 === 1 && whyNot === undefined ? 'namespaces' : 'proxies')
     const size = nodes ?? (turn % 2 === 0 ? 3 : 5)
     await runs.campaign(size, next++, Math.max(lengthMs, shortestCampaignMs), way, transport)
+    leftMs -= lengthMs + beforeAndAfterMs
   }
   say('')
   for (const name of Object.keys(runs.figures).sort())

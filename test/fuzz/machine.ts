@@ -3,7 +3,6 @@
  * the machine closes the link, the peer dials again. Nothing may be thrown. The effect of one frame and the stored data
  * are limited. Memory and disk must match the deltas. An honest peer that connects later must become equal.
  */
-import fc from 'fast-check'
 import { skipValue } from '../../src/base/msgpack.ts'
 import { limits } from '../../src/base/limits.ts'
 import { prng } from '../../src/base/prng.ts'
@@ -14,13 +13,14 @@ import type { CrdtType } from '../../src/crdt/type.ts'
 import type { Row } from '../../src/base/rows.ts'
 import { Machine } from '../../src/node/machine/machine.ts'
 import type { Input, MachineEvent, Output } from '../../src/node/machine/input-output.ts'
-import { MapRows, faults } from '../replica/rows.test-kit.ts'
+import { MapRows, faults } from '../support/replica/rows.test-kit.ts'
 import { spaceRange, table } from '../../src/replica/row-keys.ts'
 import type { Space } from '../../src/replica/space.ts'
 import { decodePacket, encodePackets, protocol } from '../../src/wire/codec.ts'
 import type { Frame, NodeId } from '../../src/wire/frame.ts'
-import { framesOfKind } from '../wire/frames.test-kit.ts'
+import { framesOfKind } from '../support/wire/frames.test-kit.ts'
 import { Broken, hold, taken, type Target } from './target.ts'
+import { fc } from '../support/fast-check.ts'
 
 const fleet = '00000000000000aa'
 const epochMs = 1_800_000_000_000

@@ -1,5 +1,5 @@
 /**
- * npm run fuzz: feeds every decoder mutations of valid input and holds each to its promises: no error but those allowed, no
+ * npm run test:suite -- fuzz: feeds every decoder mutations of valid input and holds each to its promises: no error but those allowed, no
  * hang, no memory that the bytes do not pay for, nothing that does not come back as it was. Exit 1 with any finding, each
  * with the command that plays it again.
  *
@@ -13,10 +13,11 @@ import { parseArgs } from 'node:util'
 import { Coverage } from './coverage.ts'
 import type { Finding } from './fuzzer.ts'
 
-const help = `npm run fuzz -- [options]
+const help = `npm run test:suite -- fuzz [options]
 
   --seconds N    for all targets together (60)
-  --seed S       of the mutations (chosen and printed)
+  --inputs N     for each target, instead of --seconds, so that the run can be repeated exactly
+  --seed S       of the mutations (1)
   --target NAME  only this one
   --replay FILE  one input into the target named: what becomes of it
   --help
@@ -28,7 +29,7 @@ async function main(args: readonly string[]): Promise<number> {
   const text = { type: 'string' } as const
   const { values } = parseArgs({
     args: [...args],
-    options: { seconds: text, seed: text, target: text, replay: text, help: { type: 'boolean' } },
+    options: { seconds: text, inputs: text, seed: text, target: text, replay: text, help: { type: 'boolean' } },
   })
   if (values.help === true) {
     process.stdout.write(help)
@@ -48,15 +49,22 @@ async function main(args: readonly string[]): Promise<number> {
     return broken === undefined ? 0 : 1
   }
   const seconds = numberOf(values.seconds ?? '60')
-  const seed = values.seed === undefined ? Math.floor(Math.random() * 2 ** 31) : numberOf(values.seed)
-  process.stdout.write(`seed ${seed}, ${seconds} s for ${chosen.map(({ name }) => name).join(', ')}\n`)
+  const inputs = values.inputs === undefined ? undefined : numberOf(values.inputs)
+  const seed = values.seed === undefined ? 1 : numberOf(values.seed)
+  process.stdout.write(
+    `seed ${seed}, ${inputs === undefined ? `${seconds} s` : `${inputs} inputs`} for ${chosen.map(({ name }) => name).join(', ')}\n`,
+  )
   const endMs = performance.now() + seconds * 1000
   const findings: Finding[] = []
   for (const [at, target] of chosen.entries()) {
     const startedMs = performance.now()
     // Time that one target does not use is shared by the others.
     const stopMs = startedMs + (endMs - startedMs) / (chosen.length - at)
-    const report = fuzz(target, { seed, coverage, more: () => performance.now() < stopMs })
+    const report = fuzz(target, {
+      seed,
+      coverage,
+      more: (done) => (inputs === undefined ? performance.now() < stopMs : done < inputs),
+    })
     const rate = report.inputs / ((performance.now() - startedMs) / 1000)
     const share = ((100 * report.taken) / report.inputs).toFixed(0)
     process.stdout.write(
@@ -77,7 +85,7 @@ function tell({ target, what, input }: Finding): void {
   writeFileSync(file, input)
   const shown = Buffer.from(input.subarray(0, 64)).toString('hex')
   process.stdout.write(`\n${target}: ${what}\n  ${input.length} bytes: ${shown}${input.length > 64 ? '…' : ''}\n`)
-  process.stdout.write(`  npm run fuzz -- --target ${target} --replay ${file}\n`)
+  process.stdout.write(`  npm run test:suite -- fuzz --target ${target} --replay ${file}\n`)
 }
 
 function numberOf(text: string): number {

@@ -4,7 +4,7 @@
  * reconnection without differences is measured in the same fleet and subtracted.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { spread } from '../../measure.ts'
+import { spread } from '../../harness/measure.ts'
 import { nowUs } from '../clock.ts'
 import type { Keys } from '../control.ts'
 import { Fleet } from '../fleet.ts'

@@ -1,7 +1,7 @@
 /** Constant load for a long time, measured in windows: memory, disk and lag must stay constant. */
 import type { Keys } from '../control.ts'
 import { Fleet } from '../fleet.ts'
-import { spread } from '../../measure.ts'
+import { spread } from '../../harness/measure.ts'
 import type { CoursePoint } from '../sample.ts'
 import type { Course, Result, SteadyRun } from '../scenario.ts'
 import { lagAmong, writePaced, soonUs, warmUp } from '../stage.ts'

@@ -8,7 +8,7 @@
  */
 import { Level } from 'level'
 import { WebSocket, WebSocketServer } from 'ws'
-import { versionOf } from '../../machine.ts'
+import { versionOf } from '../../harness/host-info.ts'
 import type { OpenNode, Place, System } from '../system.ts'
 
 /** writer (2), seq (4), clock (4), key length (2), then key and value. */

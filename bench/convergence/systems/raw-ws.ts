@@ -1,6 +1,6 @@
 /** The floor for systems on WebSockets: a full mesh in which each write is one message to each member. */
 import { WebSocket, WebSocketServer } from 'ws'
-import { versionOf } from '../../machine.ts'
+import { versionOf } from '../../harness/host-info.ts'
 import { rawNode, type Mesh } from '../raw.ts'
 import type { Place, System } from '../system.ts'
 

@@ -1,5 +1,5 @@
 /** Skein embedded in the writing process: registers in one space, read by a watcher. */
-import { versionOf } from '../../machine.ts'
+import { versionOf } from '../../harness/host-info.ts'
 import { openNode, type SpaceHandle } from '../../../src/index.ts'
 import type { Address, Durability, JsonDocument, OpenNode, Place, System, TextDocument } from '../system.ts'
 

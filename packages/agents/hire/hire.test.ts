@@ -1,4 +1,4 @@
-/** The cost of a look at all payments. `test/hire.test.ts` has the rest. */
+/** The cost of a look at all payments. `test/integration/agents/provisioning.test.ts` has the rest. */
 import { expect, test } from 'vitest'
 import { SpaceEntries } from '../keeper/entries.ts'
 import { Hire, type HireOptions } from './hire.ts'

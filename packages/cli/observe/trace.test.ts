@@ -1,7 +1,7 @@
 import { INVALID_SPAN_CONTEXT, trace } from '@opentelemetry/api'
 import { afterEach, expect, test } from 'vitest'
 import { openTracing, traceOf } from './trace.ts'
-import { recording } from '../../../test/observe/trace.test-kit.ts'
+import { recording } from '../../../test/support/observe/trace.test-kit.ts'
 
 afterEach(() => trace.disable())
 

@@ -5,11 +5,11 @@ import { pathToFileURL } from 'node:url'
 import { Client, type ClientOptions } from '@modelcontextprotocol/client'
 import { StdioClientTransport } from '@modelcontextprotocol/client/stdio'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { served, temporary } from '../../../test/service/http/server.test-kit.ts'
+import { served, temporary } from '../../../test/support/service/http/server.test-kit.ts'
 import { TokenStore } from '../../../src/service/tokens.ts'
 import { openNode } from '../../../src/node/open/open.ts'
 import { openOrConnect } from '../../client/open-or-connect.ts'
-import { daemon, skein, type Daemon } from '../../../test/cli/cli.test-kit.ts'
+import { daemon, skein, type Daemon } from '../../../test/support/cli/cli.test-kit.ts'
 
 const door = join(import.meta.dirname, '..', '..', '..', 'bin', 'skein.js')
 
@@ -67,7 +67,7 @@ test('[M37] an edit of a passage that changed after the agent read it raises a c
   await ada.call('read_document', { key: 'plan' })
   docs.text('plan').replace('Friday', 'Monday')
   expect(await ada.call('edit_document', { key: 'plan', find: 'on Mon', replace: 'by Sun' })).toEqual({ edited: true })
-  await expect.poll(() => docs.text('plan').get().conflicts, { timeout: 15_000 }).toHaveLength(1)
+  await expect.poll(() => docs.text('plan').get().conflicts).toHaveLength(1)
 })
 
 test.each([

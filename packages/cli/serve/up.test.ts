@@ -3,9 +3,9 @@ import { mkdtemp, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, test, vi } from 'vitest'
-import { temporary } from '../../../test/service/http/server.test-kit.ts'
-import { authority, certificateOf } from '../../../test/transport/certificates.test-kit.ts'
-import { daemon, skein, type Daemon, type Ready } from '../../../test/cli/cli.test-kit.ts'
+import { temporary } from '../../../test/support/service/http/server.test-kit.ts'
+import { authority, certificateOf } from '../../../test/support/transport/certificates.test-kit.ts'
+import { daemon, skein, type Daemon, type Ready } from '../../../test/support/cli/cli.test-kit.ts'
 
 /** Runs before the program: tells at the end what was loaded, from disk and of Node itself. */
 const spy = `

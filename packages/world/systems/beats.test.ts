@@ -2,7 +2,7 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import type { Found } from '../../../src/tasks/drift/difference.ts'
-import { served, temporary } from '../../../test/service/http/server.test-kit.ts'
+import { served, temporary } from '../../../test/support/service/http/server.test-kit.ts'
 import { openNode } from '../../../src/node/open/open.ts'
 import { beats, openWorld, processes, type System } from '../index.ts'
 

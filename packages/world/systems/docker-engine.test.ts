@@ -7,7 +7,7 @@ import type { Found } from '../../../src/tasks/drift/difference.ts'
 import { systemSuite } from '../../testing/system-suite.ts'
 import type { RepairAttempt, System } from '../system.ts'
 import { docker, dockerLeftovers } from './docker.ts'
-import { ask, dockerEngine, type Real } from '../../../test/systems/real.test-kit.ts'
+import { ask, dockerEngine, type Real } from '../../../test/support/systems/real.test-kit.ts'
 
 const attempt: RepairAttempt = { idempotencyKey: 'k', fence: 1, signal: new AbortController().signal }
 const fields = { image: 'empty:1', model: 'small' }

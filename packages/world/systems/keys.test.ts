@@ -23,6 +23,7 @@ describe('keys of a model provider', () => {
     await using models = await fakeModels()
     models.state.limited['sk-2'] = 90
     models.state.refused.push('sk-3')
+    const beforeMs = Date.now()
     const found: Found[] = []
     const { signal } = new AbortController()
     for await (const one of keys({ keys: all, model, url: `${models.url}/v1` }).list({ signal })) found.push(one)
@@ -33,7 +34,7 @@ describe('keys of a model provider', () => {
       ['old', { state: 'refused', until: null }],
     ])
     const waitMs = Date.parse(until as string) - Date.now()
-    expect(waitMs).toBeGreaterThan(60_000)
+    expect(Date.parse(until as string) - beforeMs).toBeGreaterThan(60_000)
     expect(waitMs).toBeLessThanOrEqual(150_000)
     expect(Date.parse(until as string) % 60_000).toBe(0)
   })

@@ -3,7 +3,7 @@ import { constants, mkdir, open, writeFile, type FileHandle } from 'node:fs/prom
 import { execFileSync, spawnSync } from 'node:child_process'
 import { test } from 'vitest'
 import { systemSuite } from '../../testing/index.ts'
-import { temporary } from '../../../test/service/http/server.test-kit.ts'
+import { temporary } from '../../../test/support/service/http/server.test-kit.ts'
 import { openTofu, type OutsideState, type OutsideStates } from './opentofu.ts'
 
 const isHere = spawnSync('tofu', ['version']).status === 0
@@ -73,6 +73,15 @@ test.skipIf(!isHere)('a plan that hangs ends in time, and others come first the 
     over.abort()
     await expect(looking).rejects.toThrow()
     await pipe?.close()
+    // Otherwise the next round could take the dying process for its own plan.
+    await expect
+      .poll(() =>
+        opening().then(
+          (handle) => handle.close().then(() => true),
+          () => false,
+        ),
+      )
+      .toBe(false)
   }
   for (let time = 0; time < 2; time++) await look()
   expect(seen).toContain('ben')

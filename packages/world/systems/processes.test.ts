@@ -9,9 +9,9 @@ import { openWorld } from '../index.ts'
 import { systemSuite, type SystemUnderTest } from '../../testing/system-suite.ts'
 import type { RepairAttempt, System } from '../system.ts'
 import { outputOf } from './command.ts'
-import { idle, standIn } from '../../../test/systems/keeper.test-kit.ts'
+import { idle, standIn } from '../../../test/support/systems/keeper.test-kit.ts'
 import { processes, type ProcessOptions } from './processes.ts'
-import { pm2 as realPm2, userSystemd } from '../../../test/systems/real.test-kit.ts'
+import { pm2 as realPm2, userSystemd } from '../../../test/support/systems/real.test-kit.ts'
 
 const folder = await mkdtemp(join(tmpdir(), 'skein-processes-'))
 /** Every process of these tests has it in its command line. */
@@ -82,12 +82,16 @@ test.for(cases)(lifecycle, async ([, options], { skip }) => {
   if (typeof options === 'string') return skip(options)
   const system = processes(options)
   expect(await all(system)).toEqual([])
+  const beforeMs = Date.now()
   const made = await system.create?.('t-12', {}, attempt)
   try {
     expect((await system.create?.('t-12', {}, attempt))?.fields).toEqual(made?.fields)
     expect(await all(system)).toMatchObject([{ id: made?.id, fields: made?.fields }])
     expect(made?.of).toBe('t-12')
-    expect(Math.abs(Date.parse(made?.fields['since'] as string) - Date.now())).toBeLessThan(20_000)
+    // The system derives start times from a coarse boot time, hence the tolerance.
+    const sinceMs = Date.parse(made?.fields['since'] as string)
+    expect(sinceMs).toBeGreaterThan(beforeMs - 20_000)
+    expect(sinceMs).toBeLessThan(Date.now() + 20_000)
     await system.restart?.(made as Found, attempt)
     const [again] = await all(system)
     expect(again?.fields['pid']).not.toBe(made?.fields['pid'])

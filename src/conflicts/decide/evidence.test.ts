@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { record } from '../../crdt/types/record.ts'
 import type { Conflict } from './evidence.ts'
 import type { RuleDeclaration } from '../rule-set.ts'
-import { History, startMs, type Site } from '../../../test/conflicts/conflicts.test-kit.ts'
+import { History, startMs, type Site } from '../../../test/support/conflicts/conflicts.test-kit.ts'
 
 const refunds: RuleDeclaration = { rule: 'effect', prefix: 'refund-', receipt: 'receipt' }
 

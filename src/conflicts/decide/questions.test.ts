@@ -4,7 +4,7 @@ import { decideTask, takeBack } from '../../tasks/decisions.ts'
 import { phaseOf } from '../../tasks/phase.ts'
 import { taskIn } from '../../tasks/task.ts'
 import { record } from '../../crdt/types/record.ts'
-import { History, type Site } from '../../../test/conflicts/conflicts.test-kit.ts'
+import { History, type Site } from '../../../test/support/conflicts/conflicts.test-kit.ts'
 import { taskEntry } from './questions.ts'
 
 const key = 'task/refund/9'

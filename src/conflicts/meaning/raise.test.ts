@@ -1,8 +1,8 @@
 /** Conflicts that agents raise: in the library, through a client, and over HTTP. */
 import { expect, test } from 'vitest'
 import { connect } from '../../../packages/client/node.ts'
-import { allConflicts, eventually, nodePair, soloNode } from '../../../test/node/conflicts/meaning.test-kit.ts'
-import { served, temporary } from '../../../test/service/http/server.test-kit.ts'
+import { allConflicts, eventually, nodePair, soloNode } from '../../../test/support/node/conflicts/meaning.test-kit.ts'
+import { served, temporary } from '../../../test/support/service/http/server.test-kit.ts'
 import type { Dot } from '../../crdt/dot.ts'
 import { defineSpace } from '../../node/api/define-space.ts'
 import type { SkeinNode } from '../../node/node.ts'

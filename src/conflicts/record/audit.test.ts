@@ -6,9 +6,9 @@ import type { Choice } from './choice.ts'
 import type { Conflict } from '../decide/evidence.ts'
 import { Audit, AuditCheck, auditHead, auditLines, auditPages, breakAt } from './audit.ts'
 import type { AuditLine, AuditReport } from './audit.ts'
-import { History, type Site } from '../../../test/conflicts/conflicts.test-kit.ts'
+import { History, type Site } from '../../../test/support/conflicts/conflicts.test-kit.ts'
 import { localKey } from '../../replica/row-keys.ts'
-import type { MapRows } from '../../../test/replica/rows.test-kit.ts'
+import type { MapRows } from '../../../test/support/replica/rows.test-kit.ts'
 
 function lines(site: Site): AuditLine[] {
   site.commit()

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { record } from '../../crdt/types/record.ts'
 import { dotName } from '../dots.ts'
 import { auditLines, auditPages, type AuditLine } from './audit.ts'
-import { History, begin, fieldRule, set, type Site } from '../../../test/conflicts/conflicts.test-kit.ts'
+import { History, begin, fieldRule, set, type Site } from '../../../test/support/conflicts/conflicts.test-kit.ts'
 
 function opened(site: Site): AuditLine[] {
   site.commit()

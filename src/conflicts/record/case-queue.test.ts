@@ -7,7 +7,7 @@ import type { Choice } from './choice.ts'
 import type { Conflict } from '../decide/evidence.ts'
 import { queueType } from './case-queue.ts'
 import { queueKey } from '../keys.ts'
-import { History, type Site } from '../../../test/conflicts/conflicts.test-kit.ts'
+import { History, type Site } from '../../../test/support/conflicts/conflicts.test-kit.ts'
 
 const dismiss: Choice = { kind: 'dismiss' }
 

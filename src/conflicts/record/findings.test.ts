@@ -9,7 +9,7 @@ import { findingRows } from '../conflicts.ts'
 import { Findings } from './findings.ts'
 import type { Replica } from '../../replica/replica.ts'
 import { localKey } from '../../replica/row-keys.ts'
-import { MapRows, commit, openReplica } from '../../../test/replica/rows.test-kit.ts'
+import { MapRows, commit, openReplica } from '../../../test/support/replica/rows.test-kit.ts'
 
 function finding(id: string, seq: number, value: string = 'x'.repeat(500)): Finding {
   const origin = 'a'.repeat(32) as OriginId

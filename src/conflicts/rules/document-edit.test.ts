@@ -3,11 +3,12 @@ import { describe, expect, test } from 'vitest'
 import { Item, decodeUpdate } from 'yjs'
 import { prng, type Prng } from '../../base/prng.ts'
 import { checkChunks, operationsOf, type ChangeChunk } from '../../crdt/types/automerge-check.ts'
-import { editing as automergeEditing } from '../../../test/crdt/types/automerge-edits.test-model.ts'
+import { editing as automergeEditing } from '../../../test/support/crdt/types/automerge-edits.test-model.ts'
 import { sha256 } from '../../crdt/types/sha256.ts'
 import { checkUpdate, contentOf, type Update } from '../../crdt/types/yjs-check.ts'
-import { editing as yjsEditing } from '../../../test/crdt/types/yjs-edits.test-model.ts'
+import { editing as yjsEditing } from '../../../test/support/crdt/types/yjs-edits.test-model.ts'
 import { automergeEdit, yjsEdit } from './document-edit.ts'
+import { sized } from '../../../test/support/random-runs.ts'
 
 function changesIn(bytes: Uint8Array): readonly ChangeChunk[] {
   const chunks = checkChunks(bytes)
@@ -82,14 +83,14 @@ describe('the description of what a delta did in a document', () => {
     const { changes } = automergeEditing(chance, 3, 60)
     const { updates } = yjsEditing(chance, 3, 100)
     let told = 0
-    for (let times = 0; times < 20_000; times++) {
+    for (let times = 0; times < sized(3_000, 20_000); times++) {
       const update = updateIn(spoiled(chance.pick(updates), 0, chance))
       if (update !== undefined) told += yjsEdit([update, update]).length
       const change = spoiled(chance.pick(changes), 12, chance)
       change.set(sha256(change.subarray(8)).subarray(0, 4), 4)
       told += automergeEdit(changesIn(change)).length
     }
-    expect(told).toBeGreaterThan(10_000)
+    expect(told).toBeGreaterThan(sized(1_500, 10_000))
   })
 
   test('a long name that many things share is replaced by a digest', () => {

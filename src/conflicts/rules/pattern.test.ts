@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import { prng, type Prng } from '../../base/prng.ts'
 import { matches, patternOf } from './pattern.ts'
+import { sized } from '../../../test/support/random-runs.ts'
 
 function randomPattern(chance: Prng): string {
   const atoms = ['a', 'b', '.', '[ab]', '[^a]', '[a-c]', '\\d', '\\w', '\\W', '\\.', '\\s', '1', ' ', '[\\d-]', '-']
@@ -16,7 +17,7 @@ function randomPattern(chance: Prng): string {
 test('[M13] a pattern fits exactly what the regular expression of the same letters fits', () => {
   const chance = prng(1)
   let fits = 0
-  for (let round = 0; round < 20_000; round++) {
+  for (let round = 0; round < sized(3_000, 20_000); round++) {
     const source = randomPattern(chance)
     const text = Array.from({ length: chance.below(6) }, () =>
       chance.pick(['a', 'b', 'c', '1', ' ', '.', '-', '\n']),
@@ -27,7 +28,7 @@ test('[M13] a pattern fits exactly what the regular expression of the same lette
     expect(matches(pattern, text), `${source} over ${JSON.stringify(text)}`).toBe(isFit)
     if (isFit) fits++
   }
-  expect(fits).toBeGreaterThan(2_000)
+  expect(fits).toBeGreaterThan(sized(300, 2_000))
   expect(fits).toBeLessThan(18_000)
 })
 

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { decodeDelta } from '../../crdt/delta.ts'
 import { pathOf } from '../../crdt/merge-cell.ts'
 import { record } from '../../crdt/types/record.ts'
-import { begin, set } from '../../../test/conflicts/conflicts.test-kit.ts'
+import { begin, set } from '../../../test/support/conflicts/conflicts.test-kit.ts'
 import { rivalValuesOf } from './rival-values.ts'
 import type { SpaceView } from './space-view.ts'
 

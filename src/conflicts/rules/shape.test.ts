@@ -3,6 +3,7 @@ import { expect, test } from 'vitest'
 import { prng, type Prng } from '../../base/prng.ts'
 import type { Value } from '../../base/value.ts'
 import { checkShape, fitsShape, type KnownField } from './shape.ts'
+import { sized } from '../../../test/support/random-runs.ts'
 
 const names = ['a', 'b', 'c']
 const values: readonly Value[] = [1, 2.5, -3, 'x', 'yes', '', null, true, [1]]
@@ -34,7 +35,7 @@ test('[M13] a shape means what JSON Schema means by it', () => {
   const chance = prng(2)
   const ajv = new Ajv({ strict: false, logger: false })
   let right = 0
-  for (let round = 0; round < 500; round++) {
+  for (let round = 0; round < sized(80, 500); round++) {
     const shape = randomShape(chance, 0)
     checkShape(shape)
     const object: { [name: string]: Value } = {}
@@ -47,7 +48,7 @@ test('[M13] a shape means what JSON Schema means by it', () => {
     expect(fitsShape(shape, known), JSON.stringify([shape, object])).toBe(isRight)
     if (isRight) right++
   }
-  expect(right).toBeGreaterThan(75)
+  expect(right).toBeGreaterThan(sized(10, 75))
   expect(right).toBeLessThan(475)
 })
 

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { rootPath } from '../merge-cell.ts'
 import { claim, type ClaimState } from './claim.ts'
-import { Writer, meet } from '../../../test/crdt/types/writers.test-model.ts'
+import { Writer, meet } from '../../../test/support/crdt/types/writers.test-model.ts'
 
 const writers = (): [Writer<ClaimState>, Writer<ClaimState>] => [new Writer(claim, 1), new Writer(claim, 2)]
 const free = (fence: number): ClaimState => ({ holder: null, fence, until: 0 })

@@ -3,7 +3,7 @@ import { fromHex } from '../../base/bytes.ts'
 import { pathValue } from '../merge-cell.ts'
 import { originId } from '../dot.ts'
 import { counter, counterPath } from './counter.ts'
-import { Writer, meet } from '../../../test/crdt/types/writers.test-model.ts'
+import { Writer, meet } from '../../../test/support/crdt/types/writers.test-model.ts'
 
 const node = (name: number, incarnation: number = 1): Writer<number> => new Writer(counter, name, incarnation)
 

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { rootPath } from '../merge-cell.ts'
 import { flag } from './flag.ts'
-import { Writer, meet } from '../../../test/crdt/types/writers.test-model.ts'
+import { Writer, meet } from '../../../test/support/crdt/types/writers.test-model.ts'
 
 const writers = (): [Writer<boolean>, Writer<boolean>] => [new Writer(flag, 1), new Writer(flag, 2)]
 

@@ -3,10 +3,10 @@ import { pathOf } from '../merge-cell.ts'
 import type { ChangeSet } from '../change.ts'
 import { ticksPerMs } from '../clock.ts'
 import { originId } from '../dot.ts'
-import { State } from '../../../test/crdt/state.test-model.ts'
+import { State } from '../../../test/support/crdt/state.test-model.ts'
 import type { Cells } from '../type.ts'
 import { items, log } from './log.ts'
-import { Writer, meet } from '../../../test/crdt/types/writers.test-model.ts'
+import { Writer, meet } from '../../../test/support/crdt/types/writers.test-model.ts'
 
 const writers = (): [Writer<unknown>, Writer<unknown>] => [new Writer(log, 1), new Writer(log, 2)]
 const range = (from: number, to: number): number[] => Array.from({ length: to - from }, (_, at) => from + at)

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { pathOf } from '../merge-cell.ts'
 import { record } from './record.ts'
-import { Writer, meet } from '../../../test/crdt/types/writers.test-model.ts'
+import { Writer, meet } from '../../../test/support/crdt/types/writers.test-model.ts'
 
 const writers = (): [Writer<unknown>, Writer<unknown>, Writer<unknown>] => [
   new Writer(record, 1),

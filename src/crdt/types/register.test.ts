@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import { originId } from '../dot.ts'
-import { State } from '../../../test/crdt/state.test-model.ts'
+import { State } from '../../../test/support/crdt/state.test-model.ts'
 import { rootPath } from '../merge-cell.ts'
 import { register } from './register.ts'
-import { Writer, meet } from '../../../test/crdt/types/writers.test-model.ts'
+import { Writer, meet } from '../../../test/support/crdt/types/writers.test-model.ts'
 
 test('a register that was never written is undefined, and null is a value', () => {
   const a = new Writer(register, 1)

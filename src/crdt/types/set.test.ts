@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { pathOf } from '../merge-cell.ts'
 import { isNegative } from './existence.ts'
 import { set } from './set.ts'
-import { Writer, meet } from '../../../test/crdt/types/writers.test-model.ts'
+import { Writer, meet } from '../../../test/support/crdt/types/writers.test-model.ts'
 
 const writers = (): [Writer<unknown>, Writer<unknown>] => [new Writer(set, 1), new Writer(set, 2)]
 

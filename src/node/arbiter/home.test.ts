@@ -1,8 +1,8 @@
 /** The arbiter that a node keeps on its disk. */
 import { expect, test } from 'vitest'
 import type { Stored } from '../../tasks/fleet-arbiter.ts'
-import { arbiterSuite } from '../../../test/node/arbiter/arbiter.suite.ts'
-import { memoryArbiter } from '../../../test/node/arbiter/arbiter.test-kit.ts'
+import { arbiterSuite } from '../../../test/support/node/arbiter/arbiter.suite.ts'
+import { memoryArbiter } from '../../../test/support/node/arbiter/arbiter.test-kit.ts'
 import { homeArbiter } from './home.ts'
 
 const rows = new Map<string, Stored>()

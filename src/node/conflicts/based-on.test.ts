@@ -1,6 +1,6 @@
 /** Writes that name the version on which they are based: Ada reads, Bob writes while she thinks, and then Ada writes. */
 import { describe, expect, onTestFinished, test } from 'vitest'
-import { meetingOver, until } from '../../../test/node/conflicts/node-conflicts.test-kit.ts'
+import { meetingOver, until } from '../../../test/support/node/conflicts/node-conflicts.test-kit.ts'
 import { limits } from '../../base/limits.ts'
 import type { Conflict } from '../../conflicts/decide/evidence.ts'
 import { openMemoryStore } from '../../store/memory-store.ts'
@@ -27,7 +27,7 @@ const { open } = meetingOver({
 })
 
 async function casesOf(node: SkeinNode): Promise<readonly Conflict[]> {
-  await expect.poll(async () => (await node.conflicts.stats())[0]?.pending, { timeout: 15_000 }).toBe(0)
+  await expect.poll(async () => (await node.conflicts.stats())[0]?.pending).toBe(0)
   return Array.fromAsync(node.conflicts.list())
 }
 

@@ -1,6 +1,6 @@
 /** Decisions, later writes and the default rules, on real nodes that are linked by WebSocket. */
 import { expect, test } from 'vitest'
-import { meetingOver, until } from '../../../test/node/conflicts/node-conflicts.test-kit.ts'
+import { meetingOver, until } from '../../../test/support/node/conflicts/node-conflicts.test-kit.ts'
 import type { Conflict } from '../../conflicts/decide/evidence.ts'
 import type { RuleDeclaration } from '../../conflicts/rule-set.ts'
 import { openMemoryStore } from '../../store/memory-store.ts'

@@ -7,7 +7,7 @@
  * used. Peers keep tickets in memory only, because a peer that is restored from a backup would accept a used one. Version 0.2 knows no tickets: if it
  * ran on the directory meanwhile, it may have taken over the account of that origin.
  *
- * Without a yes, as after a crash, the node writes under a new origin. The model in `test/model/ticket.test.ts` tries all orders of these steps.
+ * Without a yes, as after a crash, the node writes under a new origin. The model in `test/model-check/ticket.scheduled.test.ts` tries all orders of these steps.
  */
 import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'

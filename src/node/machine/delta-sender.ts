@@ -10,6 +10,11 @@ import type { Links, Peer } from './links.ts'
 
 /** Bytes of deltas in one answer to a pull. The peer pulls the rest again or gets it through anti-entropy. */
 const pullBytes = 65_536
+/**
+ * Bytes of answers to the pulls of one peer, over all spaces, until its link has drained. Further pulls are dropped; the
+ * peer retries them or catches up by anti-entropy. Without this limit, a burst of pulls closes the link as `peer_slow`.
+ */
+const maxUndrainedPullBytes = limits.linkWaitingBytes / 8
 /** After a pull, send the peer this many deltas unabbreviated. A guess: by then it knows the writers. */
 const wholesAfterPull = 16
 
@@ -24,6 +29,7 @@ export class DeltaSender {
   readonly #config: DeltaSenderConfig
   /** Peers with deltas in their queues. */
   readonly #unsent = new Set<Peer>()
+  readonly #undrainedPullBytes = new WeakMap<Peer, number>()
 
   constructor(config: DeltaSenderConfig) {
     this.#config = config
@@ -33,6 +39,10 @@ export class DeltaSender {
   get isBusy(): boolean {
     for (const { queue } of this.#unsent) if (queue.heldBytes > limits.peerQueueBytes / 4) return true
     return false
+  }
+
+  drained(peer: Peer): void {
+    this.#undrainedPullBytes.delete(peer)
   }
 
   forget(peer: Peer): void {
@@ -56,7 +66,8 @@ export class DeltaSender {
   pulled(peer: Peer, { space: id, after }: Pull): void {
     peer.wholes = wholesAfterPull
     const space = this.#config.replica.byId(id)
-    if (space === undefined) return
+    const undrainedBytes = this.#undrainedPullBytes.get(peer) ?? 0
+    if (space === undefined || undrainedBytes >= maxUndrainedPullBytes) return
     const runs: Run[] = []
     let leftBytes = pullBytes
     for (const { origin, seq } of after) {
@@ -64,6 +75,7 @@ export class DeltaSender {
       for (const body of run.bodies) leftBytes -= body.length
       if (run.bodies.length > 0) runs.push(run)
     }
+    this.#undrainedPullBytes.set(peer, undrainedBytes + pullBytes - leftBytes)
     this.#send(peer, this.#framesOf(id, runs))
   }
 

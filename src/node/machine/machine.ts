@@ -339,6 +339,7 @@ export class Machine {
     const peer = this.#links.used(link, nowMs)
     if (peer === undefined) return false
     peer.queue.drained()
+    this.#sender.drained(peer)
     return this.#sync.drained(peer.node, nowMs) || peer.queue.ready
   }
 

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { Bench, set, valueAt } from '../../../test/machine/machine.test-kit.ts'
+import { Bench, set, valueAt } from '../../../test/support/machine/machine.test-kit.ts'
 import { decodePacket } from '../../wire/codec.ts'
 import type { NodeId } from '../../wire/frame.ts'
 

@@ -6,7 +6,7 @@ import type { CrdtType } from '../../crdt/type.ts'
 import { claim } from '../../crdt/types/claim.ts'
 import { log } from '../../crdt/types/log.ts'
 import { register } from '../../crdt/types/register.ts'
-import { Bench, write } from '../../../test/machine/machine.test-kit.ts'
+import { Bench, write } from '../../../test/support/machine/machine.test-kit.ts'
 
 const hourMs = 3_600_000
 

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { verify, createPublicKey } from 'node:crypto'
 import { afterEach, expect, test } from 'vitest'
 import { fromHex, toHex } from '../../base/bytes.ts'
-import { codeOf } from '../../../test/transport/transport.suite.ts'
+import { codeOf } from '../../../test/support/transport/transport.suite.ts'
 import { ephemeralIdentity, identityOf, openIdentity } from './identity.ts'
 
 const dirs: string[] = []

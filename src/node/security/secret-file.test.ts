@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
 import { expect, test } from 'vitest'
-import { temporary } from '../../../test/service/http/server.test-kit.ts'
+import { temporary } from '../../../test/support/service/http/server.test-kit.ts'
 import { replaceSecretFile } from './secret-file.ts'
 import { TokenStore } from '../../service/tokens.ts'
 

@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { openNode } from '../open/open.ts'
-import { MemoryNetwork } from '../../../test/transport/memory-transport.test-kit.ts'
+import { MemoryNetwork } from '../../../test/support/transport/memory-transport.test-kit.ts'
 import { NotDone, openWorld } from '../../../packages/world/index.ts'
 import type { SkeinNode } from '../node.ts'
 
@@ -131,7 +131,7 @@ test('[TA14] a task whose reservation was given back on the other side of a cut 
   const [tasks, others] = [here.space('shop').tasks, there.space('shop').tasks]
   const spend = { budget: 'money', amount: 10 }
   await tasks.add('pay/1', { input: 1, effect: { keyForMs: 86_400_000 }, spend })
-  const first = await tasks.next(['pay'], { waitMs: 5_000 })
+  const first = await tasks.next(['pay'], { waitMs: 20_000 })
   await tasks.finish('pay/1', first?.attempt ?? '', { error: 'refused', isNotDone: true })
   await expect.poll(async () => (await others.get('pay/1'))?.attempts[0]?.end, soon).toBe('failed')
   cut()

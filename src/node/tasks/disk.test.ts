@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test } from 'vitest'
-import { FaultyStore } from '../../../test/store/faulty.test-kit.ts'
+import { FaultyStore } from '../../../test/support/store/faulty.test-kit.ts'
 import { openMemoryStore } from '../../store/memory-store.ts'
 import { SkeinNode } from '../node.ts'
 

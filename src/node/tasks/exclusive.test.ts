@@ -2,10 +2,10 @@
 import type { Stored } from '../../tasks/fleet-arbiter.ts'
 import { expect, onTestFinished, test } from 'vitest'
 import { openWorld } from '../../../packages/world/index.ts'
-import { memoryArbiter } from '../../../test/node/arbiter/arbiter.test-kit.ts'
+import { memoryArbiter } from '../../../test/support/node/arbiter/arbiter.test-kit.ts'
 import type { Arbiter } from '../arbiter/arbiter.ts'
 import { openNode } from '../open/open.ts'
-import { MemoryNetwork } from '../../../test/transport/memory-transport.test-kit.ts'
+import { MemoryNetwork } from '../../../test/support/transport/memory-transport.test-kit.ts'
 import type { SkeinNode } from '../node.ts'
 
 /** One arbiter, and the way of each node to it. */

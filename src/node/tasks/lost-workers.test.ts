@@ -5,7 +5,7 @@ import { createInterface } from 'node:readline'
 import { expect, onTestFinished, test } from 'vitest'
 import { openNode } from '../open/open.ts'
 import type { SkeinNode } from '../node.ts'
-import { temporary } from '../../../test/service/http/server.test-kit.ts'
+import { temporary } from '../../../test/support/service/http/server.test-kit.ts'
 
 /** Embeds a node, takes one task, says so, and finishes it when it is told to. */
 const worker = `

@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { openMemoryStore } from '../../store/memory-store.ts'
-import { MemoryNetwork } from '../../../test/transport/memory-transport.test-kit.ts'
+import { MemoryNetwork } from '../../../test/support/transport/memory-transport.test-kit.ts'
 import { SkeinNode } from '../node.ts'
 
 const dayMs = 86_400_000

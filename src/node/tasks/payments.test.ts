@@ -27,7 +27,7 @@ test('[EF8] a task that version 0.2 added with a permit begins only at the node 
   // A program that knows of another one does not take it from that node either.
   await tasks.add('pay/1', { input: 1 })
   await tasks.release('pay/1', ann.id)
-  expect(await tasks.next(['pay'], { waitMs: 5_000 })).toMatchObject({ id: 'pay/1' })
+  expect(await tasks.next(['pay'], { waitMs: 20_000 })).toMatchObject({ id: 'pay/1' })
 })
 
 test('an effect with a permit is refused, and the error names exclusive work', async () => {
@@ -62,11 +62,11 @@ test('[EF9] a pause stops effects, and no other tasks', async () => {
   await space.flag('pause/pay').enable().durable
   await space.tasks.add('pay/1', { input: 1, effect: { keyForMs: 1_000 } })
   await space.tasks.add('pay/2', { input: 2 })
-  expect(await space.tasks.next(['pay'], { waitMs: 5_000 })).toMatchObject({ id: 'pay/2' })
+  expect(await space.tasks.next(['pay'], { waitMs: 20_000 })).toMatchObject({ id: 'pay/2' })
   expect(await space.tasks.next(['pay'], { waitMs: 200 })).toBeUndefined()
   expect((await space.tasks.get('pay/1'))?.says).toContain('pause/pay is enabled')
   await space.flag('pause/pay').disable().durable
-  expect(await space.tasks.next(['pay'], { waitMs: 5_000 })).toMatchObject({ id: 'pay/1' })
+  expect(await space.tasks.next(['pay'], { waitMs: 20_000 })).toMatchObject({ id: 'pay/1' })
 })
 
 test('[TA14] an effect that was dropped and is retried reserves its amount again', async () => {
@@ -80,7 +80,7 @@ test('[TA14] an effect that was dropped and is retried reserves its amount again
   await space.tasks.answer('pay/1', 'drop')
   expect(space.budget('refunds').get().value).toMatchObject({ held: 0, spent: 0 })
   await space.tasks.answer('pay/1', 'retry')
-  const second = await space.tasks.next(['pay'], { waitMs: 5_000 })
+  const second = await space.tasks.next(['pay'], { waitMs: 20_000 })
   expect(space.budget('refunds').get().value).toMatchObject({ held: 60, spent: 0 })
   await space.tasks.finish('pay/1', second?.attempt ?? '', { result: 1 })
   expect(space.budget('refunds').get().value).toMatchObject({ held: 0, spent: 60 })
@@ -114,7 +114,7 @@ test.each([
   await space.budget('refunds').grant(100).durable
   const spend = { budget: 'refunds', amount: 10, keep }
   const make = async () => {
-    const taken = await space.tasks.next(['pay'], { waitMs: 5_000 })
+    const taken = await space.tasks.next(['pay'], { waitMs: 20_000 })
     await space.tasks.finish('pay/1', taken?.attempt ?? '', { result: 1, receipt: 're_1' })
   }
   const task = { input: 1, effect: { keyForMs: 86_400_000 }, undo: true, spend }

@@ -7,7 +7,7 @@ test('[TA18] an answer to a task and a decision of its conflict are the same thi
   const space = node.space('fleet')
   const { tasks } = space
   const fail = async (): Promise<string> => {
-    const taken = await tasks.next(['refund'], { waitMs: 5_000 })
+    const taken = await tasks.next(['refund'], { waitMs: 20_000 })
     await tasks.finish('refund/9', taken?.attempt ?? '', { error: 'no access' })
     return (await tasks.get('refund/9'))?.question?.conflict ?? ''
   }

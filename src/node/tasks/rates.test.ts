@@ -3,12 +3,12 @@ import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, onTestFinished, test } from 'vitest'
 import { openWorld } from '../../../packages/world/index.ts'
-import { temporary } from '../../../test/service/http/server.test-kit.ts'
+import { temporary } from '../../../test/support/service/http/server.test-kit.ts'
 import { openNode } from '../open/open.ts'
 import type { SkeinNode } from '../node.ts'
 import { openMemoryStore } from '../../store/memory-store.ts'
-import { MemoryNetwork } from '../../../test/transport/memory-transport.test-kit.ts'
-import { Fleet } from '../../../test/node/tasks/clocks.test-kit.ts'
+import { MemoryNetwork } from '../../../test/support/transport/memory-transport.test-kit.ts'
+import { Fleet } from '../../../test/support/node/tasks/clocks.test-kit.ts'
 
 const fleetAt = (start: string) => new Fleet(start, { network: new MemoryNetwork(), openStore: openMemoryStore })
 

@@ -3,10 +3,10 @@ import { expect, test, vi } from 'vitest'
 import { openWorld } from '../../../packages/world/index.ts'
 import type { SkeinNode } from '../node.ts'
 import { openMemoryStore } from '../../store/memory-store.ts'
-import { MemoryNetwork } from '../../../test/transport/memory-transport.test-kit.ts'
-import { memoryArbiter } from '../../../test/node/arbiter/arbiter.test-kit.ts'
+import { MemoryNetwork } from '../../../test/support/transport/memory-transport.test-kit.ts'
+import { memoryArbiter } from '../../../test/support/node/arbiter/arbiter.test-kit.ts'
 import type { Arbiter } from '../arbiter/arbiter.ts'
-import { Fleet } from '../../../test/node/tasks/clocks.test-kit.ts'
+import { Fleet } from '../../../test/support/node/tasks/clocks.test-kit.ts'
 
 const steady = vi.hoisted(() => ({ passedMs: 0 }))
 vi.mock('./host-clock.ts', () => ({ steadyMs: () => performance.now() + steady.passedMs }))

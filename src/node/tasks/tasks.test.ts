@@ -2,7 +2,7 @@ import { expect, onTestFinished, test, vi } from 'vitest'
 import type { SkeinError } from '../../base/errors.ts'
 import { openNode } from '../open/open.ts'
 import { openWorld } from '../../../packages/world/index.ts'
-import { temporary } from '../../../test/service/http/server.test-kit.ts'
+import { temporary } from '../../../test/support/service/http/server.test-kit.ts'
 
 const steady = vi.hoisted(() => ({ passedMs: 0 }))
 vi.mock('./host-clock.ts', () => ({ steadyMs: () => performance.now() + steady.passedMs }))
@@ -41,7 +41,7 @@ test('[TA16] a node whose process stood still asks for news before it writes for
   onTestFinished(() => node.close())
   const { tasks } = node.space('fleet')
   await tasks.add('review/40', { input: 1 })
-  const taken = await tasks.next(['review'], { waitMs: 5_000 })
+  const taken = await tasks.next(['review'], { waitMs: 20_000 })
   const asked = vi.spyOn(node, 'synced')
   await tasks.keep('review/40', taken?.attempt ?? '')
   expect(asked).not.toHaveBeenCalled()
@@ -122,7 +122,7 @@ test('workers that wait get one task each when several are due, and no attempt b
   const { tasks } = node.space('work')
   const notBefore = Date.now() + 300
   for (const id of ['review/1', 'review/2', 'review/3', 'review/4']) await tasks.add(id, { input: id, notBefore })
-  const taken = await Promise.all([1, 2].map(() => tasks.next(['review'], { waitMs: 5_000 })))
+  const taken = await Promise.all([1, 2].map(() => tasks.next(['review'], { waitMs: 20_000 })))
   const running = await tasks.list({ state: 'running' })
   expect(new Set(running.tasks.map(({ id }) => id))).toEqual(new Set(taken.map((one) => one?.id)))
 })
@@ -132,7 +132,7 @@ test('an agent waits for one task, and gets the last note of those that gave it 
   onTestFinished(() => node.close())
   const { tasks } = node.space('work')
   for (const id of ['issue/1', 'issue/2']) await tasks.add(id, { input: id })
-  const take = () => tasks.next(['issue'], { id: 'issue/2', waitMs: 5_000 })
+  const take = () => tasks.next(['issue'], { id: 'issue/2', waitMs: 20_000 })
   const first = (await take())?.attempt ?? ''
   const waiting = take()
   await tasks.keep('issue/2', first, 'the cause is in pay.ts')

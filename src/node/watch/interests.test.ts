@@ -1,8 +1,8 @@
-import fc from 'fast-check'
 import { expect, test, vi } from 'vitest'
 import { openNode } from '../open/open.ts'
 import { Interests } from './interests.ts'
 import { WatchQueue } from './watch.ts'
+import { fc } from '../../../test/support/fast-check.ts'
 
 const name = fc.string({ unit: fc.constantFrom('a', 'b', '🪢'), maxLength: 4 })
 const interest = fc.record({ prefix: name, exact: fc.boolean() })

@@ -1,4 +1,3 @@
-import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { utf8 } from '../../base/bytes.ts'
 import { rootPath } from '../../crdt/merge-cell.ts'
@@ -7,6 +6,7 @@ import type { OriginId } from '../../crdt/dot.ts'
 import type { Segment } from '../../replica/log.ts'
 import { LogKeys } from './log-keys.ts'
 import { Past, mentioning } from './past.ts'
+import { fc } from '../../../test/support/fast-check.ts'
 
 interface TestLog {
   readonly origin: OriginId

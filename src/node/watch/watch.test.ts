@@ -1,10 +1,10 @@
-import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { limits } from '../../base/limits.ts'
 import type { Applied } from '../../replica/replica.ts'
 import { Recent, type Told } from './recent.ts'
 import { openNode } from '../open/open.ts'
 import { WatchQueue, type EntryChanged, type WatchEvent } from './watch.ts'
+import { fc } from '../../../test/support/fast-check.ts'
 
 /** So many changes has a delta at most: a few that leave unread fill a queue. */
 const mostChanges = limits.watchBuffer / 2

@@ -9,7 +9,7 @@ import { limits } from '../../base/limits.ts'
 import { openNode } from '../../node/open/open.ts'
 import type { Grant } from '../access-rights.ts'
 import { AgentSockets } from './agent-sockets.ts'
-import { served, temporary } from '../../../test/service/http/server.test-kit.ts'
+import { served, temporary } from '../../../test/support/service/http/server.test-kit.ts'
 
 const own: Grant = { space: 'cloud', prefix: 'agent/ada/', rights: ['read', 'write'] }
 const docs: Grant = { space: 'docs', prefix: '', rights: ['read'] }

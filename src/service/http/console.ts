@@ -77,7 +77,7 @@ async function built(): Promise<(readonly [string, string])[]> {
 
 /** In a checkout, from the sources. The bundler is not part of the package. */
 async function bundled(): Promise<ReadonlyMap<string, string>> {
-  const bundler = new URL('../../../scripts/console.mjs', import.meta.url).href
+  const bundler = new URL('../../../scripts/build/console.mjs', import.meta.url).href
   const { bundle } = (await import(bundler)) as { readonly bundle: () => Promise<ReadonlyMap<string, string>> }
   return bundle()
 }

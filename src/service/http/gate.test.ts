@@ -7,8 +7,8 @@ import { limits } from '../../base/limits.ts'
 import { openNode } from '../../node/open/open.ts'
 import { TokenStore } from '../tokens.ts'
 import { createHttp, type RefusedRequest } from './http.ts'
-import { askerOf, served, temporary } from '../../../test/service/http/server.test-kit.ts'
-import { StreamClient } from '../../../test/service/http/stream.test-kit.ts'
+import { askerOf, served, temporary } from '../../../test/support/service/http/server.test-kit.ts'
+import { StreamClient } from '../../../test/support/service/http/stream.test-kit.ts'
 
 const memory = () => openNode({ memory: true })
 

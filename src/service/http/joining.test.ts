@@ -1,6 +1,6 @@
 /** A node that joins a fleet says that it is ready only when it has what the others had. */
 import { expect, test, vi } from 'vitest'
-import { served } from '../../../test/service/http/server.test-kit.ts'
+import { served } from '../../../test/support/service/http/server.test-kit.ts'
 import { openNode } from '../../node/open/open.ts'
 
 test('[FL13] a node that joins is ready when it has all entries that its peers had', async () => {

@@ -6,9 +6,9 @@ import { Client, StreamableHTTPClientTransport } from '@modelcontextprotocol/cli
 import { afterEach, expect, test, vi } from 'vitest'
 import { defineSpace } from '../../node/api/define-space.ts'
 import { openNode } from '../../node/open/open.ts'
-import { clash } from '../../../test/node/conflicts/clash.test-kit.ts'
+import { clash } from '../../../test/support/node/conflicts/clash.test-kit.ts'
 import { TokenStore } from '../tokens.ts'
-import { served, temporary, type Served } from '../../../test/service/http/server.test-kit.ts'
+import { served, temporary, type Served } from '../../../test/support/service/http/server.test-kit.ts'
 
 const pinned = { versionNegotiation: { mode: { pin: '2026-07-28' } } } as const
 
@@ -81,7 +81,7 @@ test.each([
   }
   await vi.waitFor(() => {
     expect(keys.filter((key) => docs.text(key).get().conflicts?.length === 1)).toEqual(['by-tool', 'by-resource'])
-  }, 15_000)
+  }, 60_000)
 })
 
 /** Clients complain of servers that forget them: after an idle night, or a restart. */

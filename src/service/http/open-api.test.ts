@@ -3,13 +3,13 @@ import { Ajv } from 'ajv'
 import { Ajv2020 } from 'ajv/dist/2020.js'
 import { expect, test } from 'vitest'
 import type { Stored } from '../../tasks/fleet-arbiter.ts'
-import { memoryArbiter } from '../../../test/node/arbiter/arbiter.test-kit.ts'
+import { memoryArbiter } from '../../../test/support/node/arbiter/arbiter.test-kit.ts'
 import { openNode } from '../../node/open/open.ts'
-import { clash, type Opening } from '../../../test/node/conflicts/clash.test-kit.ts'
+import { clash, type Opening } from '../../../test/support/node/conflicts/clash.test-kit.ts'
 import { routes } from './routes/all-routes.ts'
 import { rights } from '../access-rights.ts'
 import { TokenStore } from '../tokens.ts'
-import { served, temporary, type Asking } from '../../../test/service/http/server.test-kit.ts'
+import { served, temporary, type Asking } from '../../../test/support/service/http/server.test-kit.ts'
 
 interface Described {
   readonly responses: Readonly<Record<string, { readonly content?: Readonly<Record<string, { schema: object }>> }>>

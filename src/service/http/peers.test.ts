@@ -3,14 +3,14 @@ import { randomBytes } from 'node:crypto'
 import { hostname } from 'node:os'
 import { expect, test, vi } from 'vitest'
 import { openNode } from '../../node/open/open.ts'
-import { FaultyStore } from '../../../test/store/faulty.test-kit.ts'
+import { FaultyStore } from '../../../test/support/store/faulty.test-kit.ts'
 import { openMemoryStore } from '../../store/memory-store.ts'
 import type { Store } from '../../store/store.ts'
 import { openWsTransport } from '../../transport/ws.ts'
 import { SkeinNode } from '../../node/node.ts'
 import type { NodeId } from '../../wire/frame.ts'
 import { TokenStore } from '../tokens.ts'
-import { served, temporary, type Answer, type Served } from '../../../test/service/http/server.test-kit.ts'
+import { served, temporary, type Answer, type Served } from '../../../test/support/service/http/server.test-kit.ts'
 
 async function member(
   join: readonly string[] = [],

@@ -6,7 +6,7 @@ import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { beforeAll, expect, test } from 'vitest'
 import { openNode } from '../../node/open/open.ts'
-import { served, temporary } from '../../../test/service/http/server.test-kit.ts'
+import { served, temporary } from '../../../test/support/service/http/server.test-kit.ts'
 
 const root = join(import.meta.dirname, '..', '..', '..')
 const client = join(root, 'clients', 'python')

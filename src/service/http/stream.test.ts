@@ -5,9 +5,9 @@ import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { openNode } from '../../node/open/open.ts'
 import { TokenStore } from '../tokens.ts'
-import { served, temporary } from '../../../test/service/http/server.test-kit.ts'
+import { served, temporary } from '../../../test/support/service/http/server.test-kit.ts'
 import { Service } from '../service.ts'
-import { StreamClient } from '../../../test/service/http/stream.test-kit.ts'
+import { StreamClient } from '../../../test/support/service/http/stream.test-kit.ts'
 
 const memory = () => openNode({ memory: true })
 

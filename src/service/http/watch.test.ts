@@ -3,7 +3,7 @@ import { connect } from 'node:net'
 import { expect, test, vi } from 'vitest'
 import { limits } from '../../base/limits.ts'
 import { openNode } from '../../node/open/open.ts'
-import { served } from '../../../test/service/http/server.test-kit.ts'
+import { served } from '../../../test/support/service/http/server.test-kit.ts'
 import { Connections } from './connections.ts'
 
 // The real number would take a minute.

@@ -1,7 +1,7 @@
 /**
  * The tasks of one space on one node, and the workers that want them. Everybody who works through the node takes tasks here.
  *
- * The dispatcher is pure: see `dispatcher-host.ts`. A node drives it in `src/node/tasks/space-tasks.ts`, and the simulator in `test/sim/dispatcher-driver.ts`.
+ * The dispatcher is pure: see `dispatcher-host.ts`. A node drives it in `src/node/tasks/space-tasks.ts`, and the simulator in `test/simulation/dispatcher-driver.ts`.
  */
 import { SkeinError, type ErrorCode } from '../../base/errors.ts'
 import { renewAfter } from '../../base/lease.ts'

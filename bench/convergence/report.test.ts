@@ -1,0 +1,339 @@
+/** Reports on a campaign: goals, systems ahead of Skein, the page, and the comparison with another run. */
+import { mkdtempDisposable, readFile, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { expect, test, vi } from 'vitest'
+import { differences } from '../harness/baseline.ts'
+import { compare, compared, ratioOf, verdictOf } from './compare.ts'
+import { markdown } from './docs.ts'
+import { asRounds, joined } from './files.ts'
+import { Histogram } from './histogram.ts'
+import { page } from './page.ts'
+import { ahead, judged, ownFailures, repeatability, valueOf } from './results.ts'
+import type { Results, SystemFacts } from './results.ts'
+import { convergence } from './run.ts'
+import type { Figures, Sample } from './sample.ts'
+import { scenarios } from './scenarios.ts'
+import type { Kind } from './system.ts'
+import { verdict } from '../harness/scenario.ts'
+import { prng } from '../../src/base/prng.ts'
+
+function facts(id: string, kind: Kind): SystemFacts {
+  const words = { version: '1', says: `${id} <runs>`, durabilitySays: 'nothing', notComparable: [`${id} is special.`] }
+  return { id, kind, topology: 'mesh', durability: 'memory', ...words }
+}
+
+function samples(system: string, values: readonly Figures[], setting = 'N = 3'): Sample[] {
+  return values.map((figures, round) => ({ scenario: 'a', setting, system, round, figures }))
+}
+
+function results(all: readonly Sample[]): Results {
+  return {
+    format: 1,
+    command: 'npm run bench -- convergence --all',
+    date: '2026-01-02T03:04:05.000Z',
+    quick: false,
+    seed: 7,
+    machine: { cpu: 'abacus', cores: 2, memoryGib: 8, system: 'Linux', load: 0, versions: { node: '24' } },
+    systems: [facts('skein os', 'skein'), facts('raw ws', 'floor'), facts('peer', 'crdt'), facts('other', 'crdt')],
+    absent: [{ id: 'away', why: 'it is not installed' }],
+    excluded: { a: ['other', 'peer'].map((id) => ({ id, why: 'it is asked once' })) },
+    leftOut: ['Scenarios that are not run: (z).'],
+    samples: all,
+    took: [{ scenario: 'a', setting: 'N = 3', seconds: 61 }],
+  }
+}
+
+const measured = results([
+  ...samples('skein os', [{ p50: 2 }, { p50: 3 }, { p50: 2 }]),
+  ...samples('raw ws', [{ p50: 2 }, { p50: 1.5 }, { p50: 1 }]),
+  ...samples('peer', [{ p50: 4 }, { p50: 4 }, { p50: 4 }]),
+  ...samples('other', [{ p50: 1 }]),
+])
+
+test('a goal relative to a floor is the ratio of figures from the same round', () => {
+  const over = { ids: ['raw ws'], says: 'the floor' }
+  const goal = { setting: 'N = 3', metric: 'p50', of: 'skein os', over, atMost: 1.5 } as const
+  expect(judged(measured, 'a', goal)).toMatchObject({
+    name: 'skein os / the floor: median lag',
+    unit: 'x',
+    value: { median: 2 / 1.5, low: 1, high: 2, rounds: 3 },
+  })
+  expect(judged(measured, 'a', { ...goal, of: 'nobody' })).toBeUndefined()
+  expect(judged(measured, 'a', { ...goal, over: { ids: ['nobody'], says: 'nobody' } })).toBeUndefined()
+})
+
+test('a scenario that Skein fails misses its goal, and is reported with the reason, even without a goal', () => {
+  const [first, ...others] = measured.samples as [Sample]
+  const failed = results([{ ...first, figures: {}, failed: 'it <broke>' }, ...others])
+  const over = { ids: ['raw ws'], says: 'the floor' }
+  const figure = judged(failed, 'a', { setting: 'N = 3', metric: 'p50', of: 'skein os', over, atMost: 1.5 })
+  expect(figure).toMatchObject({ name: 'skein os / the floor: median lag', failed: 'it <broke>' })
+  expect(figure && verdict(figure)).toBe('short')
+  expect(ownFailures(failed)).toEqual(['(a) N = 3, skein os: it <broke>'])
+  expect(ownFailures(measured)).toEqual([])
+  expect(markdown(failed, scenarios)).toMatch(/the raw WebSocket mesh: median lag \| it <broke> \|.*short/)
+  expect(page(failed, scenarios)).not.toContain('NaN')
+})
+
+test('the report says whether the ratios to a floor are the same in all rounds', () => {
+  const goal = { setting: 'N = 3', metric: 'p50', of: 'skein os', atMost: 1.5 } as const
+  const told = (own: readonly number[]): string => {
+    const all = results([
+      ...samples(
+        'skein os',
+        own.map((p50) => ({ p50 })),
+      ),
+      ...samples(
+        'raw ws',
+        own.map(() => ({ p50: 1 })),
+      ),
+    ])
+    return repeatability(
+      [judged(all, 'a', { ...goal, over: { ids: ['raw ws'], says: 'the floor' } }) ?? []].flat(),
+    ).join()
+  }
+  expect(told([2, 2.6])).toMatch(/that repeat within 15 % .*: a, N = 3, skein os \/ the floor.* \(2.00 x to 2.60 x\)/)
+  expect(told([2, 2.8])).toMatch(/that do not repeat/)
+  expect(told([2])).toMatch(/measured only once/)
+})
+
+test('a goal relative to a kind of systems is compared with the best of them', () => {
+  const over = { kinds: ['crdt'], says: 'the best peer' }
+  const goal = { setting: 'N = 3', metric: 'p50', of: 'skein os', over, atMost: 1 } as const
+  const figure = judged(measured, 'a', goal)
+  expect(figure?.name).toContain('(other)')
+  expect(figure?.value.median).toBe(2)
+})
+
+test('percentiles of the lag are computed over all rounds together, not as the median of their percentiles', () => {
+  const lags = [1_000, 1_000, 9_000].map((us) => {
+    const histogram = new Histogram()
+    for (let at = 0; at < 10; at++) histogram.record(us)
+    return histogram.data()
+  })
+  const own = lags.map((lag, round): Sample => ({ ...(samples('x', [{ p99: 1 }])[0] as Sample), round, lag }))
+  expect(valueOf(own, 'p99')?.median).toBeCloseTo(9, 1)
+  expect(valueOf([...own, { ...(own[0] as Sample), failed: 'it ended' }], 'p99')).toBeUndefined()
+})
+
+test('systems ahead of Skein are found, for figures where less is better and where more is; floors are left out', () => {
+  const found = ahead(measured, { a: ['p50'] })
+  expect(found.map(({ system, theirs, ours }) => [system, theirs, ours])).toEqual([['other', 1, 2]])
+  const rates = results([
+    ...samples('skein os', [{ rate: 10 }]),
+    ...samples('peer', [{ rate: 11 }]),
+    ...samples('other', [{ rate: 9 }]),
+  ])
+  expect(ahead(rates, { a: ['rate'] }).map(({ system }) => system)).toEqual(['peer'])
+})
+
+test('a system is not ahead because of a larger load, or because a factor below 1 is even lower', () => {
+  const found = (own: Figures, other: Figures): string[] =>
+    ahead(results([...samples('skein os', [own]), ...samples('peer', [other])]), { a: ['moved', 'offered'] }).map(
+      ({ metric }) => metric,
+    )
+  expect(found({ offered: 10, moved: 0.9 }, { offered: 20, moved: 0.2 })).toEqual([])
+  expect(found({ offered: 10, moved: 1.2 }, { offered: 20, moved: 0.2 })).toEqual(['moved'])
+})
+
+test('the page and the docs show failures, missing systems and systems ahead, with all text escaped', () => {
+  const failed: Sample = { scenario: 'c', setting: 's', system: 'peer', round: 0, figures: {}, failed: 'ended <badly>' }
+  const all = results([...measured.samples, failed])
+  const html = page(all, scenarios)
+  expect(html).toContain('ended &lt;badly&gt;')
+  expect(html).not.toContain('<badly>')
+  expect(html).not.toContain('<runs>')
+  expect(html).not.toMatch(/NaN|undefined|src=|http:/)
+  // Skein, the best other system and the floor are in one line, and so are the scenarios of a larger run.
+  expect(html).toMatch(
+    /How soon do other nodes see.*2 ms<\/b> <small>skein os.*1 ms<\/b> <small>other.*1.5 ms<\/b> <small>raw ws/,
+  )
+  expect(html).toContain('Scenarios that are not run: (z).')
+  for (const words of ['it is not installed', 'peer is special.', 'Where others are ahead', 'short', 'abacus']) {
+    expect(html).toContain(words)
+  }
+  const docs = markdown(all, scenarios)
+  for (const words of ['ended <badly>', 'it is not installed', 'other 1 ms, ours 2 ms', 'abacus']) {
+    expect(docs).toContain(words)
+  }
+  for (const text of [html, docs]) {
+    expect(text).toContain('Left out: other, peer (it is asked once).')
+    expect(text).toContain('Scenarios that are not run: (z).')
+  }
+})
+
+test('several runs are joined into one report, which takes each scenario from its latest run and says from which', () => {
+  const of = (scenario: string, p50: number): Sample[] =>
+    samples('skein os', [{ p50 }]).map((sample) => ({ ...sample, scenario }))
+  const whole = results([...of('a', 1), ...of('d', 2), ...of('l', 7)])
+  const command = 'npm run bench -- convergence --only d'
+  const later = { ...results(of('d', 3)), command, date: '2026-01-04T00:00:00.000Z', leftOut: ['It is small.'] }
+  const all = joined([whole, later], scenarios)
+  expect(all.samples.map(({ scenario, figures }) => [scenario, figures.p50])).toEqual([
+    ['a', 1],
+    ['l', 7],
+    ['d', 3],
+  ])
+  for (const text of [markdown(all, scenarios), page(all, scenarios)]) {
+    expect(text).toMatch(
+      /convergence --all.*2026-01-02, seed 7: a, l.*convergence --only d.*2026-01-04, seed 7: d.*d: It is small/s,
+    )
+    expect(text).not.toMatch(/Scenarios that are not run: \(z\)|are not run:[^.]*\(a\)/)
+    expect(text).toMatch(/are not run: \(b\) /)
+    expect(text.match(/abacus/g)).toHaveLength(1)
+  }
+  // Joined again, it still says so.
+  expect(joined([all, results(of('a', 4))], scenarios).parts?.map(({ letters }) => letters.join(''))).toEqual([
+    'l',
+    'd',
+    'a',
+  ])
+})
+
+test('a report can be made from files, and only complete runs go into the docs', async () => {
+  await using folder = await mkdtempDisposable(join(tmpdir(), 'skein-report-'))
+  const [file, html] = [join(folder.path, 'run.json'), join(folder.path, 'run.html')]
+  await writeFile(file, JSON.stringify(measured))
+  const told = vi.spyOn(process.stdout, 'write').mockReturnValue(true)
+  const warned = vi.spyOn(process.stderr, 'write').mockReturnValue(true)
+  expect(await convergence([file, file, '--html', html])).toBe(0)
+  expect(await readFile(html, 'utf8')).toContain('2026-01-02, seed 7: a')
+  expect(await convergence([file, '--docs'])).toBe(2)
+  expect(warned.mock.calls.join()).toMatch(/complete runs.*not run: \(b\)/)
+  expect(await convergence([file, '--quick'])).toBe(2)
+  told.mockRestore()
+  warned.mockRestore()
+})
+
+test('systems ahead of Skein are listed under the reason, or under "No reason is known"', () => {
+  const systems = [...measured.systems, { ...facts('shop', 'server'), topology: 'hub' } as const]
+  const all = { ...measured, systems, samples: [...measured.samples, ...samples('shop', [{ p50: 1.5 }])] }
+  const docs = markdown(all, scenarios)
+  expect(docs).toMatch(/One server keeps the state.*:\n\n- a, N = 3, median lag: shop 1.5 ms, ours 2 ms/)
+  expect(docs).toMatch(/No reason is known:\n\n- a, N = 3, median lag: other 1 ms, ours 2 ms/)
+  const replica = {
+    ...measured,
+    systems: [facts('skein os', 'skein'), { ...facts('peer', 'crdt'), topology: 'hub' } as const],
+  }
+  const equal = ['g', 'h'].flatMap((scenario) =>
+    [...samples('skein os', [{ equal: 2 }]), ...samples('peer', [{ equal: 1 }])].map((one) => ({ ...one, scenario })),
+  )
+  const slower = markdown({ ...replica, samples: equal }, scenarios)
+  expect(slower).toMatch(/Behind a slow link.*:\n\n- g, .*A restarting.*:\n\n- h, /s)
+  expect(slower).not.toContain('No reason is known')
+  const html = page(all, scenarios)
+  expect(html).toMatch(/<h3>One server keeps the state[^<]*<\/h3><div class="many"><ul><li>a, N = 3.*shop 1.5 ms/)
+})
+
+test('samples of one distribution compare as noise, doubled ones as a regression, and fewer than three rounds as too few', () => {
+  const random = prng(7)
+  const draw = (factor: number, count: number): number[] =>
+    Array.from({ length: count }, () => factor * (80 + random.below(40)))
+  const interval = ratioOf(draw(1, 9), draw(1, 9), prng(1))
+  expect(interval.low).toBeLessThan(1)
+  expect(interval.high).toBeGreaterThan(1)
+  expect(verdictOf(interval, 'less', 9)).toBe('noise')
+  const doubled = ratioOf(draw(1, 9), draw(2, 9), prng(1))
+  expect(verdictOf(doubled, 'less', 9)).toBe('regression')
+  expect(verdictOf(doubled, 'more', 9)).toBe('better')
+  expect(verdictOf(doubled, 'less', 2)).toBe('too few rounds')
+  const exact = ratioOf([100, 100, 100], [104, 104, 104], prng(1))
+  expect(verdictOf(exact, 'less', 3)).toBe('noise')
+  expect(verdictOf(ratioOf([100, 100, 100], [106, 106, 106], prng(1)), 'less', 3)).toBe('regression')
+})
+
+test('a busier machine causes no regression: times are compared relative to their floor, and bytes as they are', () => {
+  const run = (busy: number, bytes: number, own = 1): Results =>
+    results([
+      ...samples(
+        'skein os',
+        [2, 2.1, 1.9].map((p50) => ({ p50: p50 * busy * own, bytes })),
+      ),
+      ...samples(
+        'raw ws',
+        [1, 1.05, 0.95].map((p50) => ({ p50: p50 * busy, bytes: 10 })),
+      ),
+    ])
+  const words = (before: Results, after: Results): string[] =>
+    compared(before, after)
+      .filter(({ system }) => system === 'skein os')
+      .map(({ metric, word }) => `${metric} ${word}`)
+  expect(words(run(1, 100), run(3, 100))).toEqual(['p50 noise', 'bytes noise'])
+  expect(words(run(1, 100), run(3, 100, 1.5))).toEqual(['p50 regression', 'bytes noise'])
+  expect(words(run(1, 100), run(1, 120))).toEqual(['p50 noise', 'bytes regression'])
+})
+
+test('a new failure, and a figure that was 0 before, is a regression after a single round', () => {
+  const run = (figures: Figures, failed?: string): Results =>
+    results(samples('skein os', [figures]).map((sample) => ({ ...sample, ...(failed !== undefined && { failed }) })))
+  const words = (before: Results, after: Results): string[] =>
+    compared(before, after).map(({ metric, word, says }) => `${metric ?? 'all'} ${word}: ${says}`)
+  expect(words(run({ lost: 0 }), run({ lost: 3 }))).toEqual(['lost regression: 0 before, now 3'])
+  expect(words(run({ lost: 0 }), run({ lost: 0 }))).toEqual([])
+  expect(words(run({ lost: 0 }), run({}, 'it ended'))).toEqual(['all regression: fails now: it ended'])
+  expect(words(run({}, 'it ended'), run({ lost: 0 }))).toEqual(['all better: failed before'])
+  expect(words(run({}, 'it ended'), run({}, 'it ended'))).toEqual([])
+  expect(words(run({ lost: 0 }), run({}, 'left out: the time of this run was over'))).toEqual([])
+  // The run of (b) fails completely. Otherwise it has one figure for each share of the load.
+  const shares = results(samples('skein os', [{ p50: 1 }], '50 % of its maximum'))
+  expect(words(shares, run({}, 'it ended'))).toEqual(['all regression: fails now: it ended'])
+})
+
+/** Single rounds with a floor, like most scenarios of a complete run. */
+function once(p50: number): Results {
+  const own = samples('skein os', [{ p50, max: 10 * p50, bytes: 100 }])
+  return results([...own, ...samples('peer', [{ p50 }]), ...samples('raw ws', [{ p50: 1 }])])
+}
+
+test('a single round of Skein that is many times worse is reported, except for its maximum lag', () => {
+  const words = (after: Results): string[] =>
+    compared(once(2), after)
+      .filter(({ word }) => word !== 'too few rounds')
+      .map(({ system, metric, word }) => `${system} ${metric} ${word}`)
+  expect(words(once(20))).toEqual(['skein os p50 perhaps worse'])
+  expect(words(once(5))).toEqual([])
+  expect(words(once(0.2))).toEqual([])
+})
+
+test('several files of one side count as its rounds, each with its own floor, and systems that were left out are skipped', () => {
+  const busy = (times: number): Results =>
+    results([...samples('skein os', [{ p50: 2 * times }]), ...samples('raw ws', [{ p50: times }])])
+  const leftOut = results(
+    samples('skein os', [{}]).map((sample) => ({ ...sample, failed: 'left out: the time of this run was over' })),
+  )
+  const before = asRounds([busy(1), busy(4), busy(2), leftOut])
+  const words = (after: Results): string[] =>
+    compared(before, after)
+      .filter(({ system }) => system === 'skein os')
+      .map(({ word }) => word)
+  expect(words(asRounds([busy(3), busy(1), busy(5)]))).toEqual(['noise'])
+  expect(words(asRounds([once(20), once(21), once(19)]))).toEqual(['regression'])
+})
+
+test('compare exits with 1 if a single round is many times worse, and says what to measure again', async () => {
+  await using folder = await mkdtempDisposable(join(tmpdir(), 'skein-compare-'))
+  const file = async (name: string, run: Results): Promise<string> => {
+    const path = join(folder.path, name)
+    await writeFile(path, JSON.stringify(run))
+    return path
+  }
+  const [one, ten] = [await file('one', once(2)), await file('ten', once(20))]
+  const told = vi.spyOn(process.stdout, 'write').mockReturnValue(true)
+  expect(compare([one, one])).toBe(0)
+  expect(compare([one, ten])).toBe(1)
+  expect(told.mock.calls.join()).toMatch(/perhaps worse .*skein os.*--only a/s)
+  expect(compare([`${one},${one},${one}`, `${one},${one},${one}`])).toBe(0)
+  expect(compare([`${one},${one},${one}`, `${ten},${ten},${ten}`])).toBe(1)
+  expect(told.mock.calls.join()).toMatch(/regression .*skein os.*3 regressions/s)
+  told.mockRestore()
+})
+
+test('an exact figure that changed, is new or is missing is a difference', () => {
+  expect(differences({ a: 1, b: 2 }, { a: 1, b: 2 })).toEqual([])
+  expect(differences({ a: 1, b: 2, c: 3 }, { a: 1, b: 2.5, d: 4 })).toEqual([
+    'b: 2 in the baseline, 2.5 now',
+    'c: 3 in the baseline, not measured any more',
+    'd: 4, not in the baseline',
+  ])
+})

@@ -1,0 +1,79 @@
+/**
+ * The contract of a system in the convergence bench, for real processes. A system that is not installed here is left out with
+ * the reason. This test installs nothing: `npm run bench -- convergence --install` does.
+ */
+import { execFile } from 'node:child_process'
+import { fileURLToPath } from 'node:url'
+import { promisify } from 'node:util'
+import { expect, test } from 'vitest'
+import type { Contestant } from './contestant.ts'
+import { Fleet } from './fleet.ts'
+import { keysOf, lagAmong, writeOffered, writePaced, soonUs, whenAll, whenEqual } from './stage.ts'
+import type { Keys } from './control.ts'
+import { loadSystem, systemFiles } from './systems.ts'
+
+const documents = fileURLToPath(new URL('documents.test-kit.ts', import.meta.url))
+const nodes = 3
+const each = 3
+const withinMs = 60_000
+/** Longer than for our own tests, because the slowest of these systems needs it on a busy machine. */
+const timeout = 300_000
+const load = { valueBytes: 96, rate: 60, exactly: false, withinMs }
+
+function keysNamed(name: string): Keys {
+  return { of: 'own', name, count: each }
+}
+
+/** All nodes write, and get one event for each write of the others. Events for own writes are accepted too. */
+async function seenByAll(fleet: Fleet, phase: number, name: string, entries: number): Promise<void> {
+  const order = { ...load, phase, keys: keysNamed(name), writes: nodes * each, firstUs: soonUs() }
+  const done = await writePaced(fleet.members, order)
+  await whenAll(fleet.members, entries, withinMs)
+  const { figures } = await lagAmong(fleet.members, { phase, withinMs, ...done })
+  expect(figures.seen).toBe(100)
+  await whenEqual(fleet.members, keysOf(keysNamed(name), nodes), withinMs)
+}
+
+/** Writes on both sides of a cut are on both once it has healed. A server takes none from members that cannot reach it. */
+async function caughtUp(fleet: Fleet, isServer: boolean): Promise<void> {
+  const [first, second, away] = [fleet.member(0), fleet.member(1), fleet.member(2)]
+  await fleet.cut([2], 'reset')
+  const writers = isServer ? [first, second] : [first, second, away]
+  const keys = keysNamed('cut')
+  await writeOffered(writers, { ...load, phase: 2, keys, writes: writers.length * each, firstUs: soonUs(), withinMs })
+  const others = keysOf(keys, 2)
+  if (!isServer) expect((await away.ask('digest', { keys: others })).found).toBe(0)
+  await fleet.shaper?.heal()
+  await whenEqual(fleet.members, keysOf(keys, writers.length), withinMs)
+}
+
+for (const file of systemFiles) {
+  test(
+    `${file}: three nodes write, all read the writes and get events; a cut link recovers`,
+    { timeout },
+    async ({ skip }) => {
+      const system = await loadSystem(file)
+      const why = await system.available?.()
+      if (why !== undefined) skip(why)
+      const contestant: Contestant = { id: system.name, file, system, variant: system.variants[0] }
+      await using fleet = await Fleet.open(contestant, { nodes, isShaped: true })
+      await seenByAll(fleet, 1, 'first', nodes * each)
+      if (system.catchesUp) await caughtUp(fleet, system.kind === 'server')
+      else if (system.kind !== 'floor') {
+        await fleet.cut([2], 'reset')
+        await fleet.shaper?.heal()
+        await fleet.ready()
+        await seenByAll(fleet, 3, 'third', 2 * nodes * each)
+      }
+    },
+  )
+
+  test(`${file}: documents, if the system has them`, { timeout }, async ({ skip }) => {
+    const why = await (await loadSystem(file)).available?.()
+    if (why !== undefined) skip(why)
+    // In a process of its own, because Yjs must be loaded only once, and the test runner loads modules in another way
+    // than Node.
+    const { stdout } = await promisify(execFile)(process.execPath, [documents, file])
+    if (stdout !== 'good\n') skip(stdout)
+  })
+}

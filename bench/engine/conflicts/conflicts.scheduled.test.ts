@@ -1,0 +1,71 @@
+/** The goals of `npm run bench -- conflicts`, and the judge that it uses. */
+import { expect, test } from 'vitest'
+import { conflictReport, measureConflicts, missedGoals } from './run.ts'
+import { conflictScenarios } from './scenarios.ts'
+import { judgeScenario, type Judgement, type Observation } from './verdict.ts'
+import { ruleKinds } from '../../../src/conflicts/rules/all-rules.ts'
+
+test('in all five ways to meet, invariants have full recall, precision is 95 %, and nothing is reported twice', async () => {
+  const results = await measureConflicts()
+  expect(results).toHaveLength(5)
+  expect(missedGoals(results), conflictReport(results)).toEqual([])
+}, 600_000)
+
+test('every rule has contradictions and harmless pairs, with distinct names', () => {
+  // A question is no contradiction, and contradictions in meaning need a model.
+  const exempt = new Set(['question', 'meaning'])
+  const expected = new Set(['default', ...ruleKinds.map(({ name }) => name).filter((name) => !exempt.has(name))])
+  for (const isContradiction of [true, false]) {
+    const seeded = conflictScenarios.filter((scenario) => scenario.isContradiction === isContradiction)
+    expect(new Set(seeded.map(({ rule }) => rule))).toEqual(expected)
+  }
+  expect(new Set(conflictScenarios.map(({ name }) => name)).size).toBe(conflictScenarios.length)
+})
+
+const contradiction = 'unique: two new users with one address'
+const harmless = 'unique: different addresses'
+const repaired = 'unique: the later duplicate was changed'
+const a = { id: 'a', kind: 'unique' }
+const b = { id: 'b', kind: 'unique' }
+const generic = { id: 'g', kind: 'below-log' }
+const violation = [{ agent: 'second', code: 'constraint_violation' }] as const
+
+function judge(name: string, observed: Partial<Observation>, isPartitioned = false): Judgement {
+  const scenario = conflictScenarios.find((candidate) => candidate.name === name)!
+  return judgeScenario(scenario, { errors: [], openCases: [[], []], ...observed }, isPartitioned)
+}
+
+test.each<[title: string, scenario: string, observed: Partial<Observation>, outcome: Judgement['outcome']]>([
+  ['one case on all nodes', contradiction, { openCases: [[a], [a]] }, 'raised'],
+  ['a case that one node lacks', contradiction, { openCases: [[a], []] }, 'missed'],
+  ['different ids on two nodes', contradiction, { openCases: [[a], [b]] }, 'duplicate'],
+  ['only a generic case', contradiction, { openCases: [[generic], [generic]] }, 'missed'],
+  ['two generic cases', harmless, { openCases: [[generic], [{ ...generic, id: 'h' }]] }, 'duplicate'],
+  ['a rejection', contradiction, { errors: violation }, 'rejected'],
+  ['a rejection and a case', contradiction, { errors: violation, openCases: [[a], [a]] }, 'duplicate'],
+  ['an unrelated error', contradiction, { errors: [{ agent: 'second', code: 'invalid_argument' }] }, 'missed'],
+  ['the first write rejected', contradiction, { errors: [{ ...violation[0], agent: 'first' }] }, 'missed'],
+  ['a rejected receipt', 'effect: two receipts in two entries', { errors: violation }, 'missed'],
+  ['a case about a harmless pair', harmless, { openCases: [[a], []] }, 'false alarm'],
+  ['a generic case about a harmless pair', harmless, { openCases: [[generic], [generic]] }, 'silent'],
+  ['a valid write rejected', harmless, { errors: violation }, 'false alarm'],
+  ['an invalid step of a harmless pair rejected', repaired, { errors: violation }, 'silent'],
+])('the judge: %s', (_, scenario, observed, outcome) => {
+  expect(judge(scenario, observed).outcome).toBe(outcome)
+})
+
+test('the judge: no write may be rejected during a partition', () => {
+  expect(judge(repaired, { errors: violation }, true).outcome).toBe('false alarm')
+})
+
+test('each goal can be missed', () => {
+  const found = judge(contradiction, { errors: violation })
+  const goalsMissedBy = (...judgements: Judgement[]): readonly string[] => missedGoals([{ way: 'way', judgements }])
+  const falseAlarm = judge(harmless, { errors: violation })
+  const foundTimes = (count: number): Judgement[] => Array.from({ length: count }, () => found)
+  expect(goalsMissedBy(...foundTimes(19), falseAlarm)).toEqual([])
+  expect(goalsMissedBy(...foundTimes(18), falseAlarm)).toEqual([expect.stringContaining('precision')])
+  expect(goalsMissedBy(found, judge(contradiction, {}))).toEqual([expect.stringContaining('recall')])
+  const duplicate = judge('field: two fields in one change', { openCases: [[a, b]] })
+  expect(goalsMissedBy(found, duplicate)).toEqual([expect.stringContaining('at most once')])
+})

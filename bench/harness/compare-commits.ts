@@ -1,0 +1,304 @@
+/**
+ * Compares this tree with other commits on a machine that others use too. The daemons of all trees run at the same
+ * time, and the trees take turns with blocks of writes. Only processor time counts.
+ */
+import { execFileSync, fork, type ChildProcess } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdirSync, readFileSync, readdirSync, symlinkSync } from 'node:fs'
+import { join } from 'node:path'
+import { createInterface } from 'node:readline'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { fileURLToPath, pathToFileURL } from 'node:url'
+import { parseArgs } from 'node:util'
+import type { SkeinClient } from '../../packages/client/client.ts'
+import { inFolder } from './temp-dir.ts'
+import { percentile } from './measure.ts'
+
+const root = fileURLToPath(new URL('../..', import.meta.url))
+/** Writes without an answer, as in the scenario `c` of `convergence`. */
+const windowWrites = 256
+/** With fewer rounds, the margin of error would be too optimistic. */
+const minRounds = 10
+const agentCount = 10
+const keysPerAgent = 500
+const arrivalMs = 60_000
+const archiveBytes = 2 ** 28
+const value = 'v'.repeat(128)
+
+const help = `npm run bench -- pairs COMMIT… [--workload watch] [--seconds 60]
+
+Processor time for each write of this tree, divided by that of the commits. Exits with 1 above the workload's limit.
+
+Workloads, all in a space that declares no rules:
+  watch        a program writes to one daemon and watches a second; the programs count too (limit 1.10)
+  uncontended  ten agents on three daemons write to keys of their own; only the daemons count (limit 1.05)
+  hot-key      ten agents on three daemons write to one field of one key; only the daemons count (limit 1.25)
+`
+
+/** The running daemons and programs of one tree. */
+interface Side {
+  /** Performs this many writes, and waits until all daemons have them. */
+  readonly write: (count: number) => Promise<void>
+  /** The processor time that counts for this side so far, in µs. */
+  readonly usedUs: () => number
+}
+
+interface Daemon {
+  readonly child: ChildProcess
+  readonly connect: (agent: string) => Promise<SkeinClient>
+}
+
+interface Workload {
+  readonly daemons: number
+  /** V8 compiles the hot code during some ten thousand writes. */
+  readonly warmingWrites: number
+  readonly blockWrites: number
+  readonly maxRatio: number
+  readonly open: (daemons: readonly Daemon[]) => Promise<Side>
+  /** Reduces the costs of all rounds to one figure. */
+  readonly summarize: (costs: readonly number[]) => number
+}
+
+const sum = (values: readonly number[]): number => values.reduce((total, each) => total + each, 0)
+const mean = (values: readonly number[]): number => sum(values) / values.length
+
+const workloads: Readonly<Record<string, Workload>> = {
+  // Other load makes blocks dearer, never cheaper, so the lower quartile is the most stable figure.
+  watch: {
+    daemons: 2,
+    warmingWrites: 30_000,
+    blockWrites: 2_000,
+    maxRatio: 1.1,
+    open: openWatcher,
+    summarize: (costs) => percentile(costs, 0.25),
+  },
+  // These use the mean, because a quartile would leave out periodic work, such as writing and closing cases.
+  uncontended: {
+    daemons: 3,
+    warmingWrites: 10_000,
+    blockWrites: 1_000,
+    maxRatio: 1.05,
+    open: (daemons) => openAgents(daemons, (agent, write) => `key-${agent}-${write % keysPerAgent}`),
+    summarize: mean,
+  },
+  'hot-key': {
+    daemons: 3,
+    warmingWrites: 10_000,
+    blockWrites: 1_000,
+    maxRatio: 1.25,
+    open: (daemons) => openAgents(daemons, () => 'hot'),
+    summarize: mean,
+  },
+}
+
+/** The processor time of a process with all of its threads, in µs. */
+function usedUs({ pid }: ChildProcess): number {
+  const tasks = `/proc/${pid}/task`
+  return readdirSync(tasks).reduce((total, task) => {
+    try {
+      return total + Number(readFileSync(`${tasks}/${task}/schedstat`, 'utf8').split(' ')[0]) / 1000
+    } catch {
+      // The thread has ended.
+      return total
+    }
+  }, 0)
+}
+
+async function daemon(
+  tree: string,
+  dir: string,
+  joined: string,
+): Promise<[ChildProcess, { http: string; listen: string[] }]> {
+  const settings = [
+    '--dir',
+    dir,
+    '--listen',
+    '127.0.0.1:0',
+    '--http',
+    '127.0.0.1:0',
+    '--log',
+    'error',
+    '--durability',
+    'os',
+  ]
+  const words = ['up', '--json', ...settings, ...(joined === '' ? [] : ['--join', joined])]
+  const child = fork(join(tree, 'bin/skein.js'), words, { stdio: ['ignore', 'pipe', 'inherit', 'ipc'] })
+  process.once('exit', () => child.kill('SIGKILL'))
+  const [line] = (await once(createInterface({ input: child.stdout as NodeJS.ReadableStream }), 'line')) as [string]
+  return [child, JSON.parse(line) as { http: string; listen: string[] }]
+}
+
+/** Starts linked daemons of a tree. `started` receives each process, so that the caller can end it. */
+async function startDaemons(tree: string, dir: string, count: number, started: ChildProcess[]): Promise<Daemon[]> {
+  const { connect } = (await import(pathToFileURL(join(tree, 'packages/client/index.ts')).href)) as {
+    connect: (options: object) => Promise<SkeinClient>
+  }
+  const daemons: Daemon[] = []
+  let seed = ''
+  for (let index = 0; index < count; index++) {
+    const [child, { http, listen }] = await daemon(tree, join(dir, String(index)), seed)
+    started.push(child)
+    seed ||= listen[0]!
+    daemons.push({ child, connect: (agent) => connect({ node: http, agent }) })
+  }
+  return daemons
+}
+
+const daemonsUsedUs = (daemons: readonly Daemon[]): number => sum(daemons.map(({ child }) => usedUs(child)))
+
+async function untilArrived(hasArrived: () => boolean | Promise<boolean>): Promise<void> {
+  const deadlineMs = performance.now() + arrivalMs
+  while (!(await hasArrived())) {
+    if (performance.now() > deadlineMs) throw new Error(`writes must reach all daemons within ${arrivalMs} ms`)
+    await sleep(2)
+  }
+}
+
+async function hasSpace(client: SkeinClient): Promise<boolean> {
+  return (await client.spaces()).some(({ name, entries }) => name === 'bench' && entries > 0)
+}
+
+async function openWatcher(daemons: readonly Daemon[]): Promise<Side> {
+  const [from, to] = await Promise.all(daemons.map(({ connect }) => connect('bench')))
+  const space = from!.space('bench')
+  await space.register('first').set(value).durable
+  await untilArrived(() => hasSpace(to!))
+  const entries = { written: 0, seen: 0 }
+  const follow = async (): Promise<void> => {
+    for await (const event of to!.space('bench').watch({ values: true, remote: true })) {
+      if (event.kind === 'gap') throw new Error('a watcher fell behind')
+      entries.seen++
+    }
+  }
+  void follow()
+  const processUs = (): number => {
+    const { user, system } = process.cpuUsage()
+    return user + system + daemonsUsedUs(daemons)
+  }
+  // The programs of all trees share this process, so only the time of a side's own turns counts.
+  let turnsUs = 0
+  const write = async (count: number): Promise<void> => {
+    const beforeUs = processUs()
+    for (let left = count; left > 0; left -= windowWrites) {
+      const writes = Array.from({ length: Math.min(windowWrites, left) }, () =>
+        space.register(`key-${entries.written++}`).set(value),
+      )
+      await Promise.all(writes.map(({ durable }) => durable))
+    }
+    await untilArrived(() => entries.seen >= entries.written)
+    turnsUs += processUs() - beforeUs
+  }
+  return { write, usedUs: () => turnsUs }
+}
+
+/**
+ * Each agent has a connection of its own and awaits each write before the next. The daemons' time also counts between
+ * turns, because they defer some of their work on conflicts.
+ */
+async function openAgents(daemons: readonly Daemon[], keyOf: (agent: number, write: number) => string): Promise<Side> {
+  const clients = await Promise.all(
+    Array.from({ length: agentCount }, (_, agent) => daemons[agent % daemons.length]!.connect(`agent-${agent}`)),
+  )
+  const spaces = clients.map((client) => client.space('bench'))
+  await spaces[0]!.register('first').set(value).durable
+  for (const client of clients) await untilArrived(() => hasSpace(client))
+  const spacePerDaemon = spaces.slice(0, daemons.length)
+  let written = 0
+  const write = async (count: number): Promise<void> => {
+    const from = written
+    written += count / agentCount
+    await Promise.all(
+      spaces.map(async (space, agent) => {
+        for (let next = from; next < written; next++) {
+          await space.record(keyOf(agent, next)).set({ status: `${agent} ${next} ${value}` }).durable
+        }
+      }),
+    )
+    // Delivery is causal, so a daemon that has a marker also has the earlier writes of the marker's daemon.
+    await Promise.all(spacePerDaemon.map((space, index) => space.register(`end-${index}`).set(written).durable))
+    for (const space of spacePerDaemon) {
+      for (const index of daemons.keys()) {
+        await untilArrived(async () => (await space.register(`end-${index}`).get()).value === written)
+      }
+    }
+  }
+  return { write, usedUs: () => daemonsUsedUs(daemons) }
+}
+
+/** The half-width of the 95 % confidence interval of the mean. */
+function marginOfError(values: readonly number[]): number {
+  const average = mean(values)
+  const variance = sum(values.map((each) => (each - average) ** 2)) / (values.length - 1)
+  return 2 * Math.sqrt(variance / values.length)
+}
+
+/** Returns the ratio of this tree to each commit. */
+async function compared(
+  workload: Workload,
+  commits: readonly string[],
+  seconds: number,
+  dir: string,
+): Promise<readonly number[]> {
+  const children: ChildProcess[] = []
+  try {
+    const sides: Side[] = []
+    for (const [at, name] of ['this tree', ...commits].entries()) {
+      const tree = at === 0 ? root : join(dir, `tree-${at}`)
+      if (at > 0) {
+        mkdirSync(tree)
+        const files = execFileSync('git', ['archive', name], { cwd: root, maxBuffer: archiveBytes })
+        execFileSync('tar', ['-x', '-C', tree], { input: files })
+        symlinkSync(join(root, 'node_modules'), join(tree, 'node_modules'))
+      }
+      sides.push(await workload.open(await startDaemons(tree, join(dir, `data-${at}`), workload.daemons, children)))
+    }
+    const { warmingWrites, blockWrites } = workload
+    for (const { write } of sides) await write(warmingWrites)
+    /** For each side, the µs per write in each round. */
+    const costs = sides.map((): number[] => [])
+    const endMs = performance.now() + 1000 * seconds
+    for (let round = 0; round < minRounds || performance.now() < endMs; round++) {
+      const beforeUs = sides.map((side) => side.usedUs())
+      for (let at = 0; at < sides.length; at++) await sides[(at + round) % sides.length]!.write(blockWrites)
+      for (const [at, side] of sides.entries()) costs[at]!.push((side.usedUs() - beforeUs[at]!) / blockWrites)
+    }
+    const [own, ...others] = costs as [number[], ...number[][]]
+    const describe = (rounds: readonly number[]): string => {
+      const quartiles = [0.25, 0.75].map((share) => percentile(rounds, share).toFixed(1)).join(' to ')
+      return `${workload.summarize(rounds).toFixed(1)} µs a write (quartiles ${quartiles})`
+    }
+    return others.map((other, at) => {
+      const ratio = workload.summarize(own) / workload.summarize(other)
+      const margin = marginOfError(own.map((cost, round) => cost / other[round]!))
+      process.stdout.write(
+        `${commits[at]}: ${ratio.toFixed(3)} ± ${margin.toFixed(3)} x the processor time, ${own.length} rounds
+` +
+          `  this tree: ${describe(own)}
+  ${commits[at]}: ${describe(other)}
+`,
+      )
+      return ratio
+    })
+  } finally {
+    for (const child of children) child.kill('SIGKILL')
+  }
+}
+
+export async function pairs(args: readonly string[]): Promise<number> {
+  const options = {
+    workload: { type: 'string', default: 'watch' },
+    seconds: { type: 'string', default: '60' },
+    help: { type: 'boolean', default: false },
+  } as const
+  const { values, positionals } = parseArgs({ args: [...args], allowPositionals: true, options })
+  const workload = Object.hasOwn(workloads, values.workload) ? workloads[values.workload] : undefined
+  if (values.help || positionals.length === 0 || workload === undefined) {
+    process.stdout.write(help)
+    return values.help ? 0 : 2
+  }
+  for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(1))
+  const ratios = await inFolder((dir) => compared(workload, positionals, Number(values.seconds), dir))
+  if (Math.max(...ratios) <= workload.maxRatio) return 0
+  process.stdout.write(`Warning: this tree must need at most ${workload.maxRatio} x the processor time.\n`)
+  return 1
+}

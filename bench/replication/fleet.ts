@@ -1,0 +1,284 @@
+/**
+ * A fleet of whole nodes for measurements: the simulator's hosts and network with real machines, but without its
+ * faults and checkers. It reads the packets to find out which node received which delta, over how many hops and how
+ * often.
+ */
+import { register } from '../../src/crdt/types/register.ts'
+import type { Dot, OriginId } from '../../src/crdt/dot.ts'
+import { Machine } from '../../src/node/machine/machine.ts'
+import type { Input, MachineConfig, Output } from '../../src/node/machine/input-output.ts'
+import { Agenda } from '../../src/base/agenda.ts'
+import { Host, type HostStage, type Life } from '../../packages/testing/sim/host.ts'
+import { SimNetwork, type Party } from '../../packages/testing/sim/network.ts'
+import type { SimOptions } from '../../packages/testing/sim/options.ts'
+import { prng, type Prng } from '../../src/base/prng.ts'
+import { decodePacket } from '../../src/wire/codec.ts'
+import type { NodeId } from '../../src/wire/frame.ts'
+import type { ContentChange } from '../../src/replica/replica.ts'
+
+const spaceName = 'facts'
+
+/** A LAN: a message takes 1 to 2 ms, and so does a commit. There are no faults. */
+function optionsOf(seed: number, nodes: number): SimOptions {
+  const all = Array.from({ length: nodes }, (_, node) => node)
+  return {
+    seed,
+    nodes,
+    holders: [all],
+    types: ['register'],
+    writes: 0,
+    faultsMs: 0,
+    faults: { crash: 0, network: 0, weather: 0, clock: 0, freeze: 0, disk: 0, directory: 0, damage: 0, twin: 0 },
+    retention: { keepMs: 86_400_000, keepBytes: 64 << 20 },
+    cacheBytes: 1_000_000,
+    bounds: {},
+    durability: all.map(() => 'disk'),
+    skewMs: all.map(() => 0),
+    driftPpm: all.map(() => 0),
+    latencyMs: [1, 2],
+    syncMs: [1, 2],
+    pageRows: 256,
+    keysOfType: 1,
+    restartAll: false,
+    opensLate: false,
+    upgrades: false,
+    lost: [],
+    ambushes: 0,
+    rules: false,
+    moreRules: false,
+    tells: false,
+    readies: false,
+    presence: false,
+  }
+}
+
+/** A delta on its way to all nodes. */
+export interface Track {
+  readonly dot: Dot
+  readonly writtenMs: number
+  /** When each node applied it. */
+  readonly appliedMs: Map<number, number>
+  /** Over how many hops it first reached each node. */
+  readonly hops: Map<number, number>
+  /** How often it was sent. */
+  copies: number
+}
+
+interface Carried {
+  readonly from: number
+  readonly tracks: readonly Track[]
+}
+
+/** Reports the sender of each packet. */
+class Wire extends SimNetwork {
+  noted: ((from: number, bytes: Uint8Array) => void) | undefined
+
+  override send(from: Party, link: number, bytes: Uint8Array): void {
+    this.noted?.(from.index, bytes)
+    super.send(from, link, bytes)
+  }
+}
+
+class ObservedMachine extends Machine {
+  arrived: ((bytes: Uint8Array) => void) | undefined
+
+  override handle(input: Input, nowMs: number): readonly Output[] {
+    if (input.kind === 'message') this.arrived?.(input.bytes)
+    return super.handle(input, nowMs)
+  }
+}
+
+export class Fleet implements HostStage {
+  readonly options: SimOptions
+  readonly hosts: readonly Host[]
+  readonly network: Wire
+  readonly retention: HostStage['retention']
+  readonly random: Prng
+  readonly counts: Map<string, number> = new Map()
+  now = 0
+  /** Called after every step of a node. */
+  stepped: (host: Host) => void = () => {}
+  readonly #agenda = new Agenda()
+  readonly #tracks = new Map<OriginId, Map<number, Track>>()
+  readonly #carried = new WeakMap<Uint8Array, Carried>()
+  #writes = 0
+
+  constructor(seed: number, nodes: number) {
+    this.options = optionsOf(seed, nodes)
+    this.retention = this.options.retention
+    this.random = prng(seed).fork(11)
+    this.hosts = Array.from({ length: nodes }, (_, index) => new Host(this, index))
+    this.network = new Wire(this, this.hosts, seed, this.options.latencyMs)
+  }
+
+  /** Starts all nodes within this time. Each joins through the first node and the one before it. */
+  start(withinMs: number): void {
+    for (const [at, host] of this.hosts.entries()) {
+      this.plan(this.now + Math.floor((at * withinMs) / this.hosts.length), () => host.start())
+    }
+    this.run(withinMs)
+  }
+
+  run(forMs: number): void {
+    const until = this.now + forMs
+    while (this.#agenda.nextAt <= until) {
+      const next = this.#agenda.next()
+      if (next === undefined) break
+      this.now = next.at
+      next.run()
+    }
+    this.now = until
+  }
+
+  /**
+   * Runs until `holds` is true, checking it every `lookMs`. Returns the time that it took, or undefined after
+   * `mostMs`.
+   */
+  runUntil(holds: () => boolean, lookMs: number, mostMs: number): number | undefined {
+    const since = this.now
+    while (!holds()) {
+      if (this.now - since >= mostMs) return undefined
+      this.run(lookMs)
+    }
+    return this.now - since
+  }
+
+  /** Every node sees all others as alive. */
+  get isWhole(): boolean {
+    return this.hosts.every((host) => machineOf(host).membership.size === this.hosts.length)
+  }
+
+  /** All replicas have the same state, made of the same deltas. */
+  get isEqual(): boolean {
+    const [first, ...others] = this.hosts.map((host) => stateOf(host))
+    return others.every((other) => other === first)
+  }
+
+  write(host: Host, value: unknown, key: string = `key-${this.#writes++ % 1000}`): Dot {
+    const { replica } = machineOf(host)
+    const space = replica.open(spaceName)
+    const operation = register.operations['set']
+    if (operation === undefined) throw new Error('a register has no set')
+    replica.transact(space, { nowMs: host.nowMs, agent: 'bench', reason: undefined }, (change) =>
+      change.run(space.entry(key), register, operation, { value }),
+    )
+    const dot = { origin: replica.origin, seq: space.vector.get(replica.origin) ?? 0 }
+    host.receive({ kind: 'local' })
+    return dot
+  }
+
+  /** Writes a value and follows its delta until all nodes have it. */
+  track(host: Host, value: unknown): Track {
+    const { replica } = machineOf(host)
+    const { origin } = replica
+    const seq = (replica.open(spaceName).vector.get(origin) ?? 0) + 1
+    const track: Track = {
+      dot: { origin, seq },
+      writtenMs: this.now,
+      appliedMs: new Map(),
+      hops: new Map([[host.index, 0]]),
+      copies: 0,
+    }
+    const tracks = this.#tracks.get(origin)
+    if (tracks === undefined) this.#tracks.set(origin, new Map([[seq, track]]))
+    else tracks.set(seq, track)
+    this.network.noted = (from, bytes) => this.#note(from, bytes)
+    this.write(host, value)
+    return track
+  }
+
+  /** Stops following deltas. */
+  forget(): void {
+    this.#tracks.clear()
+    this.network.noted = undefined
+  }
+
+  #note(from: number, bytes: Uint8Array): void {
+    let tracks: Track[] | undefined
+    for (const frame of decodePacket(bytes).frames) {
+      if (frame.kind !== 'deltas') continue
+      for (const { origin, seq, bodies } of frame.runs) {
+        const known = this.#tracks.get(origin)
+        if (known === undefined) continue
+        for (let at = 0; at < bodies.length; at++) {
+          const track = known.get(seq + at)
+          if (track === undefined) continue
+          track.copies++
+          ;(tracks ??= []).push(track)
+        }
+      }
+    }
+    if (tracks !== undefined) this.#carried.set(bytes, { from, tracks })
+  }
+
+  #arrived(at: number, bytes: Uint8Array): void {
+    const carried = this.#carried.get(bytes)
+    if (carried === undefined) return
+    for (const { hops } of carried.tracks) {
+      if (!hops.has(at)) hops.set(at, (hops.get(carried.from) ?? 0) + 1)
+    }
+  }
+
+  // --- the interface for hosts and the network
+
+  plan(at: number, run: () => void): void {
+    this.#agenda.plan(at, run)
+  }
+
+  count(what: string): void {
+    this.counts.set(what, (this.counts.get(what) ?? 0) + 1)
+  }
+
+  log(): void {}
+
+  accused(): void {}
+
+  violate(rule: string, what: string): void {
+    throw new Error(`${rule}: ${what}`)
+  }
+
+  makeMachine(config: MachineConfig): Machine {
+    const machine = new ObservedMachine(config)
+    const at = Number(config.address.slice(config.address.lastIndexOf('-') + 1))
+    machine.arrived = (bytes) => this.#arrived(at, bytes)
+    return machine
+  }
+
+  spaceName(): string {
+    return spaceName
+  }
+
+  changed(host: Host, _life: Life, change: ContentChange): void {
+    if (change.kind !== 'applied') return
+    const { origin, seq } = change.delta
+    this.#tracks.get(origin)?.get(seq)?.appliedMs.set(host.index, this.now)
+  }
+
+  /** There is no list of members, so logs are kept for as long as the retention says. */
+  rosterOf(): readonly NodeId[] {
+    return []
+  }
+
+  sent(): void {}
+
+  opened(): void {}
+
+  event(): void {}
+
+  notified(): void {}
+
+  diskLost(): void {}
+
+  stored(): void {}
+}
+
+export function machineOf(host: Host): Machine {
+  const machine = host.current?.machine
+  if (!(machine instanceof Machine)) throw new Error(`node ${host.index} is down`)
+  return machine
+}
+
+function stateOf(host: Host): string {
+  const space = machineOf(host).replica.open(spaceName)
+  return `${space.history.contextDigest().join()} ${space.tree.root.join()}`
+}

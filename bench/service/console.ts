@@ -1,0 +1,251 @@
+/** The web console in Chromium: bytes, time to the first content, live updates, and what it costs the node. */
+import { readFileSync } from 'node:fs'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Page } from 'playwright-core'
+import { daemon } from '../../test/support/cli/cli.test-kit.ts'
+import { connect, type SkeinClient } from '../../packages/client/index.ts'
+import { createHttp } from '../../src/service/http/http.ts'
+import { Journal, minuteMs } from '../../src/node/journal.ts'
+import { openNode } from '../../src/node/open/open.ts'
+import { openBrowser } from '../../test/e2e/console/browser.ts'
+import { inFolder } from '../harness/temp-dir.ts'
+import { exactly, spread } from '../harness/measure.ts'
+import type { Figure, Outcome, Plan, Scenario, Suite } from '../harness/scenario.ts'
+
+/** The budget of the design. Processor time and paint depend on the machine, the others do not. */
+const goals = {
+  pageKb: 60,
+  scriptKb: 35,
+  paintMs: 1_000,
+  fastPaintMs: 300,
+  liveMs: 100,
+  load: 1,
+}
+
+/** Scripts for the page, as text: this project has no types of the browser outside of the console. */
+const scripts = {
+  /** When the largest text was painted. That is the heading. */
+  painted: `new Promise((resolve) => {
+    new PerformanceObserver((list) => resolve(list.getEntries().at(-1).startTime))
+      .observe({ type: 'largest-contentful-paint', buffered: true })
+  })`,
+  sizes: `[...performance.getEntriesByType('resource'), ...performance.getEntriesByType('navigation')]
+    .map(({ name, encodedBodySize }) => [name, encodedBodySize])`,
+  /** When the page shows this text. */
+  shows: (text: string) => `new Promise((resolve) => {
+    new MutationObserver(() => document.body.textContent.includes('${text}') && resolve(Date.now()))
+      .observe(document.body, { subtree: true, childList: true, characterData: true })
+  })`,
+}
+
+async function withConsole<T>(
+  entries: number,
+  work: (at: {
+    readonly page: Page
+    readonly url: string
+    readonly pid: number
+    readonly client: SkeinClient
+  }) => Promise<T>,
+): Promise<T> {
+  return inFolder(async (dir) => {
+    await using node = await daemon(['--dir', dir])
+    const url = `${node.ready.http}/`
+    await using client = await connect({ node: url, agent: 'bench' })
+    const space = client.space('shop')
+    for (let from = 0; from < entries; from += 1_000) {
+      await space.transact((tx) => {
+        for (let at = from; at < Math.min(entries, from + 1_000); at++) {
+          tx.record(`order/${String(at).padStart(6, '0')}`).set({ customer: `c-${at % 97}`, amount: at })
+        }
+      }).durable
+    }
+    const browser = await openBrowser()
+    try {
+      const page = await browser.newPage({ viewport: { width: 1440, height: 900 } })
+      return await work({ page, url, pid: node.child.pid ?? 0, client })
+    } finally {
+      await browser.close()
+    }
+  })
+}
+
+const first: Scenario = {
+  name: 'first screen',
+  measures:
+    'The first page of a node with a million entries, opened in a browser without a cache: compressed bytes, and the time to its heading, also on a processor that is four times slower.',
+  run: ({ quick }: Plan): Promise<Outcome> =>
+    withConsole(quick ? 10_000 : 1_000_000, async ({ page, url }) => {
+      const session = await page.context().newCDPSession(page)
+      await session.send('Network.setCacheDisabled', { cacheDisabled: true })
+      const paintsAt = async (rate: number): Promise<readonly number[]> => {
+        await session.send('Emulation.setCPUThrottlingRate', { rate })
+        const paints: number[] = []
+        for (let round = 0; round < (quick ? 3 : 9); round++) {
+          await page.goto('about:blank')
+          await page.goto(url)
+          await page.locator('h1').waitFor()
+          paints.push(await page.evaluate<number>(scripts.painted))
+        }
+        return paints
+      }
+      const [paints, slow] = [await paintsAt(1), await paintsAt(4)]
+      const sizes = await page.evaluate<readonly (readonly [string, number])[]>(scripts.sizes)
+      const kb = (ending: string): number =>
+        sizes.filter(([name]) => name.endsWith(ending)).reduce((sum, [, size]) => sum + size, 0) / 1_000
+      return {
+        figures: [
+          { name: 'everything, compressed', unit: 'kB', value: exactly(kb('')), goal: { atMost: goals.pageKb } },
+          { name: 'scripts, compressed', unit: 'kB', value: exactly(kb('.js')), goal: { atMost: goals.scriptKb } },
+          {
+            name: 'until the heading is painted',
+            unit: 'ms',
+            value: spread(paints),
+            goal: { atMost: goals.fastPaintMs },
+          },
+          { name: 'the same, four times slower', unit: 'ms', value: spread(slow), goal: { atMost: goals.paintMs } },
+        ],
+      }
+    }),
+}
+
+const live: Scenario = {
+  name: 'live',
+  measures:
+    'The time from a write of another program until the open page shows it, and the processor time of the node for a console that is open.',
+  run: ({ quick }: Plan): Promise<Outcome> =>
+    withConsole(1, async ({ page, url, pid, client }) => {
+      await page.goto(`${url}#/data/shop/${encodeURIComponent('order/000000')}`)
+      await page.getByText('bench').first().waitFor()
+      const times: number[] = []
+      for (let round = 0; round < (quick ? 5 : 30); round++) {
+        const shown = page.evaluate<number>(scripts.shows(`state-${round}-`))
+        // The page must be quiet: changes that follow each other closely are shown together.
+        await sleep(400)
+        const startMs = Date.now()
+        await client
+          .space('shop')
+          .record('order/000000')
+          .set({ state: `state-${round}-` }).durable
+        times.push((await shown) - startMs)
+      }
+      await page.goto(`${url}#/inbox`)
+      const seconds = quick ? 5 : 30
+      const share = await shareOf(pid, seconds)
+      await page.close()
+      const alone = await shareOf(pid, seconds)
+      return {
+        figures: [
+          { name: 'from a write to the page', unit: 'ms', value: spread(times), goal: { atMost: goals.liveMs } },
+          {
+            name: 'of a core, for an open inbox',
+            unit: '%',
+            value: exactly(Math.max(0, share - alone)),
+            goal: { atMost: goals.load },
+          },
+        ],
+      }
+    }),
+}
+
+/** The processor time that a process uses, in percent of a core. */
+async function shareOf(pid: number, seconds: number): Promise<number> {
+  /** In hundredths of a second: `utime` and `stime` of proc(5). */
+  const used = (): number => {
+    const fields = readFileSync(`/proc/${pid}/stat`, 'utf8').split(') ')[1]?.split(' ') ?? []
+    return Number(fields[11]) + Number(fields[12])
+  }
+  await sleep(1_000)
+  const before = used()
+  await sleep(seconds * 1_000)
+  return (used() - before) / seconds
+}
+
+const dayMinutes = 1_440
+
+/** The bytes that the journal of a node grows by in a day in which everything is in use, and agents come and go. */
+async function journalBytes(nodes: number, budgets: number, events: number): Promise<number> {
+  let [nowMs, sizeBytes] = [1_800_000_000_000, 0]
+  const journal = new Journal({
+    now: () => nowMs,
+    keep: (key, value) => {
+      sizeBytes += key.length + (value?.length ?? 0)
+      return Promise.resolve()
+    },
+    range: async function* () {},
+  })
+  await journal.start()
+  for (let minute = 0; minute < dayMinutes; minute++) {
+    nowMs += minuteMs
+    for (let at = 0; at < nodes; at++) journal.set(['node', `${at}`.padStart(16, '0')], minute % 60 === at ? 40 : 0)
+    for (let at = 0; at < budgets; at++) journal.set(['budget', 'orders', `budget-${at}`], 1_000_000 - 173 * minute)
+    for (let at = minute; at < events; at += dayMinutes) {
+      nowMs++
+      journal.set(['agent', 'orders', `agent-${at % 200}`], minute % 2 === 0 ? '0'.repeat(16) : null)
+      journal.write(false)
+    }
+    journal.write(true)
+  }
+  return sizeBytes
+}
+
+const past: Scenario = {
+  name: 'an earlier moment',
+  measures:
+    'A page of tasks and one of entries, as they were before most of the changes that a space of 18,000 entries has had, and as they are. Also the bytes of the journal a day.',
+  run: ({ quick }: Plan): Promise<Outcome> =>
+    inFolder(async (dir) => {
+      await using node = await openNode({ dir })
+      await using server = await createHttp({ node, port: 0 })
+      const space = node.space('shop')
+      const [entries, changes] = quick ? [3_000, 10_000] : [18_000, 60_000]
+      let atMs = 0
+      for (let at = 0; at < changes; at++) {
+        const written = space.record(`order/${at % entries}`).set({ amount: at, customer: `c-${at % 97}` })
+        if (at % 1_000 === 999) await written.durable
+        if (at === entries - 1) {
+          await written.durable
+          await sleep(5)
+          atMs = Date.now()
+          await sleep(5)
+        }
+      }
+      const tookMs = async (path: string): Promise<number> => {
+        const startMs = performance.now()
+        const answer = await fetch(`${server.url}/v1/spaces/shop/${path}`)
+        if (!answer.ok) throw new Error(await answer.text())
+        await answer.arrayBuffer()
+        return performance.now() - startMs
+      }
+      const list = 'entries?prefix=order%2F&limit=50'
+      await tookMs(list)
+      const [first, again, now] = [
+        await tookMs(`${list}&at=${atMs}`),
+        await tookMs(`${list}&at=${atMs}`),
+        await tookMs(list),
+      ]
+      const figure = (name: string, unit: Figure['unit'], value: number): Figure => ({
+        name,
+        unit,
+        value: exactly(value),
+      })
+      return {
+        figures: [
+          figure('a list of then, first', 'ms', first),
+          figure('a list of then, again', 'ms', again),
+          figure('the present list', 'ms', now),
+          figure('journal a day, 3 nodes and 3 budgets', 'kB', (await journalBytes(3, 3, 0)) / 1_000),
+          figure(
+            'journal a day, 30 nodes, 50 budgets, 5,000 events',
+            'kB',
+            (await journalBytes(30, 50, 5_000)) / 1_000,
+          ),
+        ],
+      }
+    }),
+}
+
+export const webConsole: Suite = {
+  name: 'console',
+  says: 'the web console in Chromium: bytes, first content, live updates, earlier moments',
+  scenarios: [first, live, past],
+}

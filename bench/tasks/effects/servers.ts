@@ -1,0 +1,182 @@
+/**
+ * The servers that engines stand on. Each listens on loopback, keeps its files in a new folder, and answers after its
+ * data is on the disk.
+ */
+import { execFileSync, spawnSync } from 'node:child_process'
+import { existsSync, readdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { fileURLToPath } from 'node:url'
+import { sendToBucket } from '../../../src/transport/storage/s3.ts'
+import { freePort } from '../../../test/cluster/ports.ts'
+import { programVersion, running } from '../../convergence/competitors/program.ts'
+import type { Hub } from '../../convergence/system.ts'
+
+/** Ends when it is disposed of. */
+export interface RunningServer extends AsyncDisposable {
+  readonly url: string
+}
+
+export interface Server {
+  /** Why it cannot be used here. Undefined if it can. */
+  missing(): string | undefined
+  /** `dir` is an empty folder. */
+  start(dir: string): Promise<RunningServer>
+  /** A command that runs the command after it where this server may run. */
+  readonly within?: readonly string[]
+}
+
+const host = '127.0.0.1'
+
+function serverAt(url: string, hub: Hub): RunningServer {
+  return { url, [Symbol.asyncDispose]: async () => hub.close() }
+}
+
+/** The folder with the programs of Postgres, as Debian installs them. Undefined if there is none. */
+function postgresPrograms(): string | undefined {
+  const versions = '/usr/lib/postgresql'
+  if (!existsSync(versions)) return undefined
+  return readdirSync(versions)
+    .toSorted((a, b) => Number(b) - Number(a))
+    .map((version) => join(versions, version, 'bin'))
+    .find((folder) => existsSync(join(folder, 'initdb')))
+}
+
+function postgresCommand(dir: string, name: string, ...args: readonly string[]): [string, string[], { cwd: string }] {
+  // Postgres refuses to run as root.
+  const user = process.getuid?.() === 0 ? ['setpriv', '--reuid=postgres', '--regid=postgres', '--clear-groups'] : []
+  const [program = '', ...rest] = [...user, join(postgresPrograms() ?? '', name), ...args]
+  return [program, rest, { cwd: dir }]
+}
+
+async function startPostgres(dir: string): Promise<RunningServer> {
+  const port = await freePort()
+  const settings = ['max_connections=200', 'log_min_messages=panic'].flatMap((setting) => ['-c', setting])
+  const place = ['-D', dir, '-p', String(port), '-h', host, '-k', '']
+  const [program, args] = postgresCommand(dir, 'postgres', ...place, ...settings)
+  // This signal is the fast shutdown of Postgres.
+  const server = await running(program, args, { host, port }, { signal: 'INT', cwd: dir })
+  const isReady = (): boolean =>
+    spawnSync(join(postgresPrograms() ?? '', 'pg_isready'), ['-h', host, '-p', String(port)]).status === 0
+  while (!isReady()) await sleep(50)
+  return serverAt(`postgres://postgres@${host}:${port}/postgres`, server)
+}
+
+export const postgres: Server = {
+  missing: () =>
+    postgresPrograms() === undefined ? 'Postgres is not installed (Debian: apt-get install postgresql)' : undefined,
+  async start(dir) {
+    if (process.getuid?.() === 0) execFileSync('chown', ['postgres', dir])
+    execFileSync(...postgresCommand(dir, 'initdb', '-D', dir, '-U', 'postgres', '-A', 'trust'))
+    return startPostgres(dir)
+  },
+}
+
+/** What the server has now, without later writes. */
+export interface PostgresCopy {
+  /** As a standby that becomes the primary server. */
+  takeOver(): Promise<RunningServer>
+  /** As a backup of the disk, which does not know that there was more. */
+  restore(): Promise<RunningServer>
+}
+
+export async function postgresStandby(url: string, dir: string): Promise<PostgresCopy> {
+  if (process.getuid?.() === 0) execFileSync('chown', ['postgres', dir])
+  execFileSync(...postgresCommand(dir, 'pg_basebackup', '-D', dir, '-d', url, '-c', 'fast'))
+  return {
+    async takeOver() {
+      writeFileSync(join(dir, 'standby.signal'), '')
+      const server = await startPostgres(dir)
+      execFileSync(...postgresCommand(dir, 'pg_ctl', '-D', dir, '-w', 'promote'))
+      return server
+    },
+    restore: () => startPostgres(dir),
+  }
+}
+
+export const redis: Server = {
+  missing: () =>
+    programVersion('redis-server') === undefined
+      ? 'Redis is not installed (Debian: apt-get install redis-server)'
+      : undefined,
+  async start(dir) {
+    const port = await freePort()
+    const place = ['--bind', host, '--port', String(port), '--dir', dir]
+    const disk = ['--save', '', '--appendonly', 'yes', '--appendfsync', 'always', '--maxmemory-policy', 'noeviction']
+    const server = await running('redis-server', [...place, ...disk], { host, port })
+    return serverAt(`redis://${host}:${port}`, server)
+  },
+}
+
+/** The keys of a bucket server. */
+export const bucketKeys = { id: 'skein', secret: 'skein-secret' } as const
+
+/** `command` starts an S3 server. `url` names an empty bucket, for `bucketKeys`. */
+async function bucketServer(command: (address: string) => readonly string[]): Promise<RunningServer> {
+  const port = await freePort()
+  const [program = '', ...args] = command(`${host}:${port}`)
+  const server = await running(program, args, { host, port })
+  const url = `http://${host}:${port}/skein`
+  const bucket = { url, region: 'us-east-1', keys: () => bucketKeys }
+  const create = { method: 'PUT', key: '', timeoutMs: 60_000, mostBytes: 10_000 } as const
+  // MinIO answers for a moment that it is not ready.
+  for (let tries = 0; tries < 100 && (await sendToBucket(bucket, create)).status === 503; tries++) await sleep(50)
+  return serverAt(url, server)
+}
+
+export const versity: Server = {
+  missing: () =>
+    spawnSync('versitygw', ['--version']).status === 0
+      ? undefined
+      : 'the S3 server of Versity is not installed (go install github.com/versity/versitygw/cmd/versitygw@latest)',
+  start: (dir) =>
+    bucketServer((address) => {
+      const keys = ['--access', bucketKeys.id, '--secret', bucketKeys.secret]
+      return ['versitygw', '--port', address, ...keys, '--quiet', '--keep-alive', 'posix', dir]
+    }),
+}
+
+export const minio: Server = {
+  missing: () =>
+    programVersion('minio') === undefined
+      ? 'MinIO is not installed (conda-forge: micromamba create -p DIR -c conda-forge minio-server, then add DIR/bin to PATH)'
+      : undefined,
+  start: (dir) =>
+    bucketServer((address) => {
+      const keys = [`MINIO_ROOT_USER=${bucketKeys.id}`, `MINIO_ROOT_PASSWORD=${bucketKeys.secret}`]
+      return ['env', ...keys, 'MINIO_UPDATE=off', 'minio', 'server', '--quiet', '--address', address, dir]
+    }),
+}
+
+/** The launcher in its package would leave the server behind when it is killed. */
+const restateProgram = fileURLToPath(
+  new URL(
+    `competitors/node_modules/@restatedev/restate-server-${process.platform}-${process.arch}/bin/restate-server`,
+    import.meta.url,
+  ),
+)
+
+/**
+ * At each start, Restate asks the internet for its latest release, and no setting prevents that. So it runs in a
+ * network namespace that has only loopback, together with everything that talks to it.
+ */
+const withoutNetwork = ['unshare', '--map-root-user', '--net', 'sh', '-c', 'ip link set lo up && exec "$@"', 'sh']
+
+export const restate: Server = {
+  within: withoutNetwork,
+  missing() {
+    if (!existsSync(restateProgram)) return `there is no Restate server for ${process.platform} on ${process.arch}`
+    const [program, ...args] = [...withoutNetwork, 'true']
+    if (spawnSync(program, args).status === 0) return undefined
+    return 'Restate runs only in a network namespace of its own (Debian: apt-get install iproute2 util-linux, and allow user namespaces)'
+  },
+  async start(dir) {
+    // Its default ports are free in the namespace. The one of the admin API is opened last.
+    const options = ['--base-dir', dir, '--listen-mode', 'tcp', '--log-filter', 'error,octocrab=off']
+    const server = await running(restateProgram, options, { host, port: 9070 })
+    return serverAt(`http://${host}`, server)
+  },
+}
+
+/** The S3 server for tests that need only one: MinIO, or Versity's gateway with `S3_SERVER=versity`. */
+export const s3Server: Server = process.env['S3_SERVER'] === 'versity' ? versity : minio

@@ -1,0 +1,72 @@
+/**
+ * Bundles the web console: the files that a node serves to browsers. A package contains them in `dist/packages/console`. In a
+ * checkout, the node bundles the sources itself when a browser asks first.
+ */
+import { createHash } from 'node:crypto'
+import { readdirSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { rolldown } from 'rolldown'
+import { limits } from '../../src/base/limits.ts'
+
+const source = join(import.meta.dirname, '../../packages/console')
+
+/** One style sheet: what all screens share, then that of each part and screen. */
+export function consoleStyle() {
+  const others = readdirSync(source, { recursive: true, encoding: 'utf8' }).filter((name) => name.endsWith('.css'))
+  const names = new Set(['style.css', ...others.sort()])
+  return Array.from(names, (name) => readFileSync(join(source, name), 'utf8')).join('\n')
+}
+
+/** A page uses few of the limits, and does not say what an error means in general. So it gets the numbers alone, and no meanings. */
+const withoutTables = {
+  name: 'without-tables',
+  transform(/** @type {string} */ code, /** @type {string} */ id) {
+    if (/base.errors\.ts$/.test(id)) return code.replaceAll(/^ +meaning:\s+(['"]).*\1,$/gm, '')
+    if (!code.includes('base/limits.ts')) return undefined
+    return code.replaceAll(/\blimits\.(\w+)/g, (all, name) => String(Reflect.get(limits, name) ?? all))
+  },
+}
+
+/**
+ * Adds the sources in the bundle to `included`.
+ * @returns {Promise<Map<string, string>>} The text of each file by its name. Names of assets contain their hash.
+ */
+export async function bundle(/** @type {Set<string>} */ included = new Set()) {
+  const bundler = await rolldown({
+    input: { main: join(source, 'main.ts') },
+    platform: 'browser',
+    plugins: [withoutTables],
+  })
+  try {
+    const { output } = await bundler.generate({
+      minify: true,
+      // The first page is one file: it comes sooner, and is smaller than its parts.
+      codeSplitting: { groups: [{ name: 'main', test: /console.main\.ts$/ }] },
+      entryFileNames: '[name]-[hash].js',
+      chunkFileNames: '[name]-[hash].js',
+    })
+    /** @type {Map<string, string>} */
+    const files = new Map()
+    for (const file of output) {
+      if (file.type !== 'chunk') continue
+      files.set(file.fileName, file.code)
+      for (const id of file.moduleIds) included.add(id)
+    }
+    const main = output.find((file) => file.type === 'chunk' && file.isEntry)?.fileName ?? ''
+    const asset = (/** @type {string} */ name, text = readFileSync(join(source, name), 'utf8')) => {
+      const [stem, ending] = name.split('.')
+      const fileName = `${stem}-${createHash('sha256').update(text).digest('base64url').slice(0, 8)}.${ending}`
+      files.set(fileName, text)
+      return fileName
+    }
+    const page = readFileSync(join(source, 'index.html'), 'utf8')
+    const names = { 'main.ts': main, 'style.css': asset('style.css', consoleStyle()), 'icon.svg': asset('icon.svg') }
+    files.set(
+      'index.html',
+      Object.entries(names).reduce((text, [from, to]) => text.replaceAll(`"${from}"`, `"console/${to}"`), page),
+    )
+    return files
+  } finally {
+    await bundler.close()
+  }
+}

@@ -1,0 +1,63 @@
+/** Runs the seeded suites in turn with new seeds, and appends each failing run to the regression seeds. */
+import { randomInt } from 'node:crypto'
+import { appendFileSync } from 'node:fs'
+import { parseArgs } from 'node:util'
+import { failedRuns, seedsFile } from '../../test/regressions/seeds.ts'
+import { runSuite, suites } from './suites.ts'
+
+const explored = Object.keys(suites).filter((name) => suites[name]?.explore !== undefined)
+
+const help = `npm run test:suite -- explore [options]
+
+  --minutes N  start no further run after N minutes (10)
+  --only LIST  comma-separated suites (${explored.join(',')})
+  --help
+
+Failing runs are appended to test/regressions/seeds.txt, which CI replays. Commit each line together with its fix.
+Exit code 0: every run passed. 1: at least one failed. 2: usage.`
+
+async function main(): Promise<number> {
+  const { values } = parseArgs({
+    options: { minutes: { type: 'string', default: '10' }, only: { type: 'string' }, help: { type: 'boolean' } },
+  })
+  if (values.help === true) {
+    console.log(help)
+    return 0
+  }
+  const minutes = Number(values.minutes)
+  const names = values.only?.split(',') ?? explored
+  if (!(minutes > 0 && Number.isFinite(minutes)) || names.some((name) => !explored.includes(name))) {
+    console.error(`--minutes must be a positive number, and --only must list seeded suites\n\n${help}`)
+    return 2
+  }
+  const deadlineMs = performance.now() + minutes * 60_000
+  const failures: string[] = []
+  let count = 0
+  for (const [name, options] of newRuns(names)) {
+    console.log(`\n== npm run test:suite -- ${name} ${options}`)
+    const { code, output } = await runSuite(name, options.split(' '))
+    count++
+    if (code !== 0) {
+      const runs = failedRuns(name, options, output)
+      appendFileSync(seedsFile, runs.map((run) => `${run} # found by explore; describe the cause here\n`).join(''))
+      failures.push(...runs)
+    }
+    if (performance.now() >= deadlineMs) break
+  }
+  console.log(`\n${count} runs, ${failures.length} failures`)
+  if (failures.length === 0) return 0
+  console.log('Added to test/regressions/seeds.txt:')
+  for (const run of failures) console.log(`  npm run test:suite -- ${run}`)
+  return 1
+}
+
+/** Yields the runs of all suites in turn, without end, with a new seed for each round. */
+function* newRuns(names: readonly string[]): Generator<readonly [suite: string, options: string]> {
+  for (;;) {
+    const seed = randomInt(1_000_000, 900_000_000)
+    for (const name of names) for (const options of suites[name]?.explore?.(seed) ?? []) yield [name, options]
+  }
+}
+
+for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
+process.exitCode = await main()

@@ -1,0 +1,151 @@
+/** The long suites. `npm run test:suite` lists them, and `npm run test:suite -- NAME [options]` runs one. */
+import { spawn } from 'node:child_process'
+import { constants } from 'node:os'
+import { join } from 'node:path'
+
+export const root: string = join(import.meta.dirname, '../..')
+
+export interface Suite {
+  readonly purpose: string
+  /** Approximate duration with the default options, on two cores. */
+  readonly minutes: number
+  /** The entry point, relative to the repository. */
+  readonly file: string
+  /** The options of one or more short runs from a given seed. Suites without them are not explored. */
+  readonly explore?: (seed: number) => readonly string[]
+}
+
+export const suites: Readonly<Record<string, Suite>> = {
+  properties: {
+    purpose: 'the randomized unit tests at full size: CRDT laws, anti-entropy, conflict oracle',
+    minutes: 20,
+    file: 'scripts/test/properties.ts',
+    explore: (seed) => [`--quick --seed ${seed}`],
+  },
+  simulation: {
+    purpose: 'whole fleets in virtual time, under network, disk and clock faults',
+    minutes: 15,
+    file: 'test/simulation/run.ts',
+    explore: (seed) =>
+      [
+        '--seeds 100',
+        '--seeds 40 --damage',
+        '--seeds 40 --tasks',
+        '--seeds 20 --exclusive',
+        '--seeds 20 --tickets',
+      ].map((options) => `${options} --from ${seed}`),
+  },
+  'model-check': {
+    purpose: 'every interleaving of very small fleets',
+    minutes: 10,
+    file: 'test/model-check/run.ts',
+  },
+  fuzz: {
+    purpose: 'coverage-guided mutation of the input of every decoder',
+    minutes: 1,
+    file: 'test/fuzz/run.ts',
+    explore: (seed) => [`--inputs 3000 --seed ${seed}`],
+  },
+  cluster: {
+    purpose: 'real processes under partitions and kills, with a history checker',
+    minutes: 2,
+    file: 'test/cluster/run.ts',
+    explore: (seed) => ['ws', 'libp2p'].map((name) => `--only campaign --transport ${name} --minutes 1 --seed ${seed}`),
+  },
+  crash: {
+    purpose: 'SIGKILL, power loss, corrupt and full disks: no acknowledged write is lost',
+    minutes: 40,
+    file: 'test/fault/crash/run.ts',
+    explore: (seed) => [
+      `--points 20 --cuts 500 --flips 100 --full 0 --tasks 40 --refunds 0 --members 0 --seed ${seed}`,
+    ],
+  },
+  abuse: {
+    purpose: 'one token attacks a node while other agents use it',
+    minutes: 3,
+    file: 'test/fault/abuse/run.ts',
+  },
+  reconcilers: {
+    purpose: 'reconcilers are killed while their provider returns false observations',
+    minutes: 10,
+    file: 'test/fault/reconcilers/run.ts',
+    explore: (seed) => [`--minutes 1 --seed ${seed}`],
+  },
+  agents: {
+    purpose: 'the same for the agent controller, with 100 manifests on two hosts',
+    minutes: 10,
+    file: 'test/fault/reconcilers/agents.ts',
+  },
+  upgrade: {
+    purpose: 'a rolling upgrade and a rollback under load',
+    minutes: 1,
+    file: 'test/e2e/upgrade/run.ts',
+  },
+  health: {
+    purpose: 'compound faults on five nodes, each of which the health report must name',
+    minutes: 3,
+    file: 'test/e2e/health/run.ts',
+  },
+  provisioning: {
+    purpose: 'subscriptions become agents despite duplicate payments, crashes and lost webhooks',
+    minutes: 5,
+    file: 'test/e2e/provisioning/run.ts',
+  },
+  opentofu: {
+    purpose: 'OpenTofu resources drift, and are repaired or replaced despite kills',
+    minutes: 3,
+    file: 'test/e2e/opentofu/run.ts',
+  },
+  'coding-agents': {
+    purpose: 'coding agents on two hosts share the issues of a git repository',
+    minutes: 2,
+    file: 'test/e2e/coding-agents/run.ts',
+  },
+  'memory-clients': {
+    purpose: 'shared memory through every client, under kills and a partition',
+    minutes: 3,
+    file: 'test/e2e/memory-clients/run.ts',
+  },
+  conformance: {
+    purpose: 'the test suites of Yjs, Automerge, MCP, OpenAPI tools and agent frameworks',
+    minutes: 20,
+    file: 'test/conformance/upstream/run.ts',
+  },
+  mutation: {
+    purpose: 'injects faults into the source, each of which a test must detect',
+    minutes: 60,
+    file: 'test/mutation/run.ts',
+  },
+  explore: {
+    purpose: 'runs the seeded suites with new seeds for --minutes N, and records those that fail',
+    minutes: 10,
+    file: 'scripts/test/explore.ts',
+  },
+}
+
+export interface RunResult {
+  readonly code: number
+  /** Standard output, which has also been printed. */
+  readonly output: string
+}
+
+/** Runs a suite to its end in a child process. */
+export function runSuite(name: string, args: readonly string[]): Promise<RunResult> {
+  const suite = suites[name]
+  if (suite === undefined) throw new Error(`unknown suite ${JSON.stringify(name)}`)
+  const child = spawn(process.execPath, [suite.file, ...args], { cwd: root, stdio: ['ignore', 'pipe', 'inherit'] })
+  const stop = (): void => void child.kill()
+  process.once('exit', stop)
+  let output = ''
+  child.stdout.setEncoding('utf8').on('data', (text: string) => {
+    output += text
+    process.stdout.write(text)
+  })
+  return new Promise((resolve, reject) => {
+    child.once('error', reject)
+    child.once('close', (code, signal) => {
+      process.off('exit', stop)
+      resolve({ code: code ?? 128 + constants.signals[signal ?? 'SIGKILL'], output })
+    })
+  })
+}

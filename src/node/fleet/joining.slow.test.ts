@@ -1,0 +1,59 @@
+import { once } from 'node:events'
+import { expect, test } from 'vitest'
+import { temporary } from '../../../test/support/service/http/server.test-kit.ts'
+import { openNode } from '../open/open.ts'
+
+/** Nobody listens there. */
+const nowhere = 'ws://127.0.0.1:9'
+
+test('a node that reaches none of the nodes to join reports it in its status and as a warning', async () => {
+  await using folder = await temporary()
+  await using other = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
+  const [address = ''] = other.status().addresses
+  const dir = folder.path('data')
+  {
+    await using first = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
+    await using earlier = await openNode({ dir, join: first.status().addresses })
+    await expect.poll(() => earlier.peers.list().some(({ linked }) => linked)).toBe(true)
+  }
+  const warned = once(process, 'warning') as Promise<[Error]>
+  // This one has met another, which is gone, and does not warn.
+  const gone = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
+  await using left = await openNode({ memory: true, join: gone.status().addresses })
+  await expect.poll(() => left.peers.list().some(({ linked }) => linked)).toBe(true)
+  await gone.close()
+  // This one met another in an earlier run only.
+  await using lost = await openNode({ dir, join: [nowhere] })
+  await using stranger = await openNode({ memory: true, join: [address], fleet: 'another', observer: {} })
+  const [warning] = await warned
+  expect(warning).toMatchObject({ name: 'SkeinWarning', code: 'not_reached' })
+  expect(warning.message).toContain(`${nowhere} could not be dialled: connect ECONNREFUSED`)
+  expect(lost.status().unreached).toMatchObject([
+    { address: nowhere, why: expect.stringContaining('ECONNREFUSED') as string },
+  ])
+  await expect
+    .poll(() => stranger.status().unreached)
+    .toMatchObject([{ address, why: expect.stringContaining('belong to different fleets') as string }])
+})
+
+test('with `synced`, openNode waits until the node has the data of its peers, and closes it if that fails', async () => {
+  await using folder = await temporary()
+  await using other = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
+  const { addresses } = other.status()
+  for (let i = 0; i < 500; i++) other.space('tasks').counter(`c-${i}`).incr()
+  await using here = await openNode({ memory: true, join: addresses, synced: true })
+  expect(here.space('tasks').counter('c-499').get().value).toBe(1)
+  expect(here.status().unreached).toEqual([])
+
+  const dir = folder.path('data')
+  await expect(openNode({ dir, join: nowhere, synced: 300 })).rejects.toMatchObject({
+    code: 'not_reached',
+    message: expect.stringContaining('nobody answered within 300 ms') as string,
+  })
+  // Its lock is free.
+  await using again = await openNode({ dir, join: addresses, synced: 10_000 })
+  expect(again.space('tasks').counter('c-0').get().value).toBe(1)
+
+  await expect(openNode({ dir, synced: true })).rejects.toThrow('synced waits for the nodes of join')
+  await expect(openNode({ dir, join: addresses, synced: 0 })).rejects.toThrow('synced is true, or')
+})

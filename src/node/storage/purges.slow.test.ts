@@ -1,0 +1,148 @@
+/** What a node keeps beside its log and its entries is purged too. */
+import { expect, onTestFinished, test, vi } from 'vitest'
+import { backup, restore } from '../open/backup.ts'
+import { openNode } from '../open/open.ts'
+import { pathOf, rootPath } from '../../crdt/merge-cell.ts'
+import { purgeKey, purgeType } from '../../replica/purge-record.ts'
+import type { OriginLog } from '../../replica/log.ts'
+import { purgeLog } from '../../replica/purge.ts'
+import { openMemoryStore } from '../../store/memory-store.ts'
+import { openWsTransport } from '../../transport/ws.ts'
+import { meetingOver, until } from '../../../test/support/node/conflicts/node-conflicts.test-kit.ts'
+import { defineSpace } from '../api/define-space.ts'
+import { temporary } from '../../../test/support/service/http/server.test-kit.ts'
+import type { SkeinNode } from '../node.ts'
+
+interface Piece {
+  readonly origin: never
+  readonly seq: number
+  readonly body: Uint8Array
+}
+
+function written(node: SkeinNode): Piece[] {
+  const pieces: Piece[] = []
+  for (const [origin, log] of node.replica.open('s').logs) {
+    for (let seq = 1; seq <= log.seq; seq++) {
+      const body = log.entry(seq)?.body.slice()
+      if (body !== undefined) pieces.push({ origin: origin as never, seq, body })
+    }
+  }
+  return pieces
+}
+
+test('[PU5] a finding that is in no case yet does not keep purged values', async () => {
+  const store = openMemoryStore()
+  const { open } = meetingOver({
+    store: () => store,
+    transport: () => openWsTransport({ listen: ['ws://127.0.0.1:0'] }),
+  })
+  const node = await open('left', [])
+  const other = await openNode({ memory: true, agent: 'right' })
+  onTestFinished(() => other.close())
+  const space = node.space('s', defineSpace({ rules: [{ rule: 'field' }] }))
+  for (const key of ['t', 'u']) space.record(key).set({ note: 'mine' })
+  const there = other.space('s')
+  there.record('t').set({ note: 'secret-of-right' })
+  there.record('u').set({ note: 'harmless' })
+  const before = written(other)
+  await there.purge('t')
+  const after = written(other).filter(({ seq }) => seq > before.length)
+  const hears = (pieces: readonly Piece[]): void => {
+    for (const { origin, seq, body } of pieces) {
+      expect(node.replica.receive(node.replica.open('s'), { origin, seq }, body, Date.now())).toBe('applied')
+    }
+  }
+  // Nothing is written of it in between.
+  hears(before)
+  hears(after)
+  await until(() => (space.purged('t').done.includes(node.id) ? true : undefined))
+  await until(() => (node.conflicts.tally.on('s', 'u').length > 0 ? true : undefined))
+  await node.flush()
+  const conflicts = await Array.fromAsync(node.conflicts.list({ state: 'all' }))
+  expect(JSON.stringify(conflicts)).not.toContain('secret-of-right')
+  expect(conflicts.map(({ keys }) => keys)).toEqual([['u']])
+  using rows = store.snapshot()
+  let text = ''
+  for await (const page of rows.range({ gte: Uint8Array.of(0), lt: Uint8Array.of(255) })) {
+    for (const [, row] of page) text += Buffer.from(row).toString('latin1')
+  }
+  expect(text).toContain('harmless')
+  expect(text).not.toContain('secret-of-right')
+})
+
+test('[PU6] invalid records of purges are ignored', async () => {
+  await using node = await openNode({ memory: true, agent: 'left' })
+  const space = node.replica.open('s')
+  const path = (given: unknown) => pathOf(given as never)
+  const cells: readonly (readonly [ReturnType<typeof path>, unknown])[] = [
+    [rootPath, 7],
+    [path(['n1']), 7],
+    [path(['n2']), null],
+    [path([7]), [1]],
+    [path([]), [1]],
+    [path(['n3']), [1, 'x', 2, 3]],
+  ]
+  node.replica.transact(space, { nowMs: Date.now(), agent: 'mallory', reason: undefined }, (change) => {
+    const operation = {
+      parameters: [],
+      run: (_: unknown, to: { put(at: unknown, value: unknown): void }) => {
+        for (const [at, value] of cells) to.put(at, value)
+        return undefined
+      },
+    }
+    change.run(space.entry(purgeKey('t')), purgeType, operation as never, {})
+  })
+  expect(node.space('s').purged('t')).toMatchObject({ waiting: [] })
+  node.space('s').record('t').set({ note: 'x' })
+  expect((await node.space('s').purge('t')).done).toContain(node.id)
+})
+
+test('an entry that was never purged has no purge to report', async () => {
+  await using node = await openNode({ memory: true })
+  node.space('s').record('t').set({ note: 'x' })
+  expect(node.space('s').purged('t')).toEqual({ done: [], waiting: [] })
+})
+
+test('a node that joins later carries out all earlier purges at once, and reports them in one delta', async () => {
+  await using first = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
+  const keys = Array.from({ length: 20 }, (_, at) => `k${at}`)
+  for (const key of keys) {
+    first.space('s').record(key).set({ note: 'x' })
+    await first.space('s').purge(key)
+  }
+  await using later = await openNode({ memory: true, join: first.status().addresses })
+  await until(() => (keys.every((key) => first.space('s').purged(key).done.includes(later.id)) ? true : undefined))
+  expect(first.replica.open('s').vector.get(later.replica.origin)).toBe(1)
+})
+
+test('a node that is restored from a backup reports the earlier purges as done', async () => {
+  await using folder = await temporary()
+  {
+    await using node = await openNode({ dir: folder.path('data') })
+    node.space('s').record('t').set({ note: 'x' })
+    await node.space('s').purge('t')
+    await backup(node, folder.path('file'))
+  }
+  await restore(folder.path('file'), folder.path('again'))
+  await using again = await openNode({ dir: folder.path('again') })
+  await until(() => (again.space('s').purged('t').waiting.length === 0 ? true : undefined))
+  expect(again.space('s').purged('t').done).toContain(again.id)
+})
+
+test('a step of a purge reads only a few large deltas', async () => {
+  await using node = await openNode({ memory: true })
+  const space = node.space('s')
+  for (let from = 0; from < 20_000; from += 1000) {
+    space.transact((tx) => {
+      for (let at = from; at < from + 1000; at++) tx.register(`k${at}`).set({ at })
+    })
+  }
+  await node.flush()
+  const { logs, vector } = node.replica.open('s')
+  const [log] = logs.values()
+  const reads = vi.spyOn(log as OriginLog, 'remains')
+  const purge = { dot: { origin: node.replica.origin, seq: 21 }, keys: ['none'], upTo: vector }
+  const steps = Array.from(purgeLog(node.replica.open('s'), purge), () => reads.mock.calls.length)
+  expect(Math.max(...steps.map((count, at) => count - (steps[at - 1] ?? 0)))).toBeLessThan(10)
+  expect(reads).toHaveBeenCalledTimes(20)
+})

@@ -1,0 +1,49 @@
+/**
+ * docs/internals/protocol.md and its vectors must match the code.
+ *
+ * UPDATE_DOCS=1 npm test -- test/conformance/protocol.test.ts writes the vectors anew. A change in them is a change of the
+ * protocol.
+ */
+import { readFile, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { limits } from '../../src/base/limits.ts'
+import { fromHex } from '../../src/base/bytes.ts'
+import { types } from '../../src/crdt/types/all-types.ts'
+import { decodePacket, frameCodecs, protocol } from '../../src/wire/codec.ts'
+import { protocolVectors } from './protocol-vectors.ts'
+
+const docs = join(import.meta.dirname, '../../docs/internals')
+
+test('[P7] docs/internals/protocol-vectors.json is up to date', async () => {
+  const path = join(docs, 'protocol-vectors.json')
+  const fresh = protocolVectors()
+  if (process.env['UPDATE_DOCS'] === '1') await writeFile(path, fresh)
+  expect(await readFile(path, 'utf8')).toBe(fresh)
+})
+
+test('the vectors contain every kind of frame, and all of them can be decoded', () => {
+  const { packets } = JSON.parse(protocolVectors()) as { packets: { packet: string }[] }
+  const kinds = packets.flatMap(({ packet }) => {
+    const { frames, fault } = decodePacket(fromHex(packet))
+    expect(fault).toBeUndefined()
+    return frames.map(({ kind }) => kind)
+  })
+  expect([...new Set(kinds)].sort()).toEqual(Object.keys(frameCodecs).sort())
+})
+
+test('[P7] docs/internals/protocol.md lists each kind and type with its number and its fields', async () => {
+  const text = await readFile(join(docs, 'protocol.md'), 'utf8')
+  const rows = [...text.matchAll(/^\| (0x[0-9a-f]{2}) \| ([a-z-]+) \| (.+) \|$/gm)].map(
+    ([, code = '', kind = '', fields = '']) => [kind, Number(code), fields.split(' · ').length],
+  )
+  const coded = Object.entries(frameCodecs).map(([kind, { code, fields }]) => [kind, code, fields])
+  const byName = ([one]: readonly unknown[], [other]: readonly unknown[]): number =>
+    String(one) < String(other) ? -1 : 1
+  expect(rows.sort(byName)).toEqual(coded.sort(byName))
+  expect(text).toContain(`version ${protocol.major}.${protocol.minor}`)
+  const numbered = [...text.matchAll(/^\| (\d+) \| ([a-z]+) \|/gm)].map(([, id, name]) => [Number(id), name])
+  expect(numbered).toEqual(types.map(({ id, name }) => [id, name]))
+  // Limits are named, so that the table in docs/reference/limits.md is theirs too.
+  for (const [, name = ''] of text.matchAll(/limit `(\w+)`/g)) expect(Object.keys(limits)).toContain(name)
+})

@@ -1,0 +1,75 @@
+/** Loaded by the tests of Automerge: see automerge.ts. */
+import { appendFileSync } from 'node:fs'
+import * as automerge from '@automerge/automerge'
+import { afterAll, afterEach, expect } from 'vitest'
+import { openNode } from '../../../src/node/open/open.ts'
+
+type Maker = (...given: readonly unknown[]) => unknown
+
+const node = await openNode({ memory: true })
+const space = node.space('automerge')
+const figures = { documents: 0, changes: 0, refused: 0, different: 0 }
+/** Of one test, in all their states. */
+const documents = new Set<automerge.Doc<unknown>>()
+/** A test may make thousands. */
+const mostPerTest = 5
+
+function shown(document: automerge.Doc<unknown>): string {
+  return JSON.stringify([automerge.getHeads(document), automerge.toJS(document)])
+}
+
+export function traced(make: Maker): Maker {
+  return (...given) => {
+    const made = make(...given)
+    for (const one of [made].flat() as automerge.Doc<unknown>[]) documents.add(one)
+    return made
+  }
+}
+
+/** Undefined if it is an earlier state, which Automerge marks with its heads, or if the test has freed it or made it wrong on purpose. */
+function contentOf(
+  document: automerge.Doc<unknown>,
+): { readonly changes: Uint8Array[]; readonly text: string } | undefined {
+  try {
+    const { heads } = Reflect.get(document as object, Symbol.for('_am_meta')) as { readonly heads?: unknown }
+    if (heads !== undefined) return undefined
+    const changes = automerge.getAllChanges(document)
+    return changes.length === 0 ? undefined : { changes, text: shown(document) }
+  } catch {
+    return undefined
+  }
+}
+
+function compare({ changes, text }: NonNullable<ReturnType<typeof contentOf>>): void {
+  const replica = space.doc(`d-${figures.documents++}`)
+  try {
+    for (const change of changes) {
+      figures.changes++
+      replica.change(change)
+    }
+    const own = shown(replica.asDoc())
+    // A test loads a document whose heads are wrong on purpose. Automerge corrects them as Skein does.
+    if (own === text || own === shown(automerge.applyChanges(automerge.init(), changes)[0])) return
+    figures.different++
+    process.stderr.write(`${expect.getState().currentTestName}: ${own.slice(0, 500)} is not ${text.slice(0, 500)}\n`)
+  } catch (error) {
+    process.stderr.write(`${String(error)}\n`)
+    figures.refused++
+  }
+}
+
+afterEach(() => {
+  let compared = 0
+  for (const document of [...documents].toReversed()) {
+    const content = contentOf(document)
+    if (content === undefined) continue
+    compare(content)
+    if (++compared === mostPerTest) break
+  }
+  documents.clear()
+})
+
+afterAll(async () => {
+  appendFileSync(process.env['SKEIN_FIGURES'] ?? '', `${JSON.stringify(figures)}\n`)
+  await node.close()
+})

@@ -1,0 +1,240 @@
+/**
+ * The suites that agent frameworks have for their own storage, against our adapters and a real node. Frameworks are installed in the versions that
+ * `clients/python/pyproject.toml` begins with, or with `--newest` in the newest ones that it accepts.
+ */
+import { readFileSync } from 'node:fs'
+import { readdir, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { SkeinSessionStore } from '../../../packages/frameworks/claude.ts'
+import { connect } from '../../../packages/client/index.ts'
+import { createHttp } from '../../../src/service/http/http.ts'
+import { openNode } from '../../../src/node/open/open.ts'
+import { problemAfterCrash } from '../../integration/frameworks/crash.ts'
+import {
+  cache,
+  isNewest,
+  newestOf,
+  newestPackage,
+  npmPackages,
+  once,
+  outputOf,
+  pythonWith,
+  run,
+  timeout,
+} from './installed.ts'
+import type { Part, Result } from './suite.ts'
+
+interface Counts {
+  readonly passed: number
+  readonly failed: number
+  readonly leftOut: Readonly<Record<string, number>>
+}
+
+const root = join(import.meta.dirname, '../../..')
+const client = join(root, 'clients', 'python')
+const programs = join(root, 'test/integration/frameworks')
+
+let served: Promise<string> | undefined
+/** The address of a node for all suites. */
+function nodeUrl(): Promise<string> {
+  return (served ??= openNode({ memory: true }).then(async (node) => (await createHttp({ node, port: 0 })).url))
+}
+
+const resultOf = (version: string, { leftOut, ...figures }: Counts, passed = 1): Result => {
+  return { version, figures, least: { passed }, leftOut }
+}
+
+/** The framework of each extra, from requirements such as `langgraph>=1.2.11,<2`. */
+const extras = new Map<string, { readonly name: string; readonly version: string }>()
+const requirements = /^([\w-]+) = \["([\w-]+)>=([\d.]+),<([\d.]+)"/gm
+const project = readFileSync(join(client, 'pyproject.toml'), 'utf8')
+for (const [, extra = '', name = '', version = '', end = ''] of project.matchAll(requirements)) {
+  extras.set(extra, { name, version: isNewest ? await newestOf(name, end) : version })
+}
+const pytest = ['pytest==9.2.0', 'pytest-asyncio==1.5.0', 'pytest-mock==3.17.0', 'hatchling==1.28.0']
+const savers = ['langgraph-checkpoint-conformance==0.0.2', 'langgraph-checkpoint-sqlite==3.1.2', 'orjson==3.13.0']
+/** Further packages that the suites of an extra need. */
+const needs: Readonly<Record<string, readonly string[]>> = { langgraph: [...savers, ...pytest], openai: pytest }
+
+async function pythonOf(extra: string): Promise<string> {
+  const { name, version } = frameworkOf(extra)
+  return pythonWith([`${name}==${version}`, ...(needs[extra] ?? [])], !isNewest)
+}
+
+function frameworkOf(extra: string): { readonly name: string; readonly version: string } {
+  const framework = extras.get(extra)
+  if (framework === undefined) throw new Error(`clients/python/pyproject.toml has no extra ${extra}`)
+  return framework
+}
+
+interface PythonSuite {
+  readonly extra: string
+  readonly part: string
+  /** The package whose sources have the tests. Without it, the suite is a function of ours.py. */
+  readonly source?: string
+  readonly tests?: readonly string[]
+  /** Classes of the framework that ours.py has too. */
+  readonly replaces?: readonly string[]
+  /** Regular expressions for the sources of tests that are no concern of ours. */
+  readonly leavesOut?: Readonly<Record<string, string>>
+  /** How many tests pass. */
+  readonly least?: number
+}
+
+function ofPython({ extra, part, source, tests = [], replaces = [], leavesOut = {}, least = 1 }: PythonSuite): Part {
+  const { name, version } = frameworkOf(extra)
+  return {
+    of: name,
+    part,
+    async run() {
+      const python = await pythonOf(extra)
+      const env = {
+        PYTHONPATH: `${client}:${programs}`,
+        PYTHONDONTWRITEBYTECODE: '1',
+        SKEIN_NODE: await nodeUrl(),
+        SKEIN_SUITE: JSON.stringify({ replaces, leavesOut }),
+      }
+      const sources = source === undefined ? programs : await sourcesOf(python, source)
+      const pytest = ['-m', 'pytest', '-q', '--tb=short', '-p', 'ours', '-p', 'no:cacheprovider', '--asyncio-mode=auto']
+      const words = part === 'guide' ? ['ours.py', 'guide', extra] : ['ours.py', extra]
+      const own = part === 'approvals' ? ['approvals.py', extra] : words
+      const program = source === undefined ? own : [...pytest, ...tests]
+      const output = await outputOf(python, program, { cwd: sources, env })
+      const counts = /^\{"passed".*$/m.exec(output)?.[0]
+      if (counts === undefined) throw new Error(output)
+      const found = JSON.parse(counts) as Counts
+      if (found.failed > 0) process.stderr.write(output)
+      return resultOf(version, found, least)
+    },
+  }
+}
+
+async function sourcesOf(python: string, source: string): Promise<string> {
+  const folder = await once(join(cache, 'sources', source), async () => {
+    const to = join(cache, 'sources', source)
+    const how = ['--no-deps', '--no-binary', ':all:', '--no-build-isolation', '--disable-pip-version-check']
+    await run(python, ['-m', 'pip', 'download', '-q', ...how, '-d', to, source], { timeout })
+    const [archive = ''] = await readdir(to)
+    await run('tar', ['xzf', archive, '--strip-components', '1'], { cwd: to })
+  })
+  return folder
+}
+
+/** A file of tests for vitest, which CI runs at the quick size. */
+function ofJavaScript(framework: string, part: string, file: string, test: string = ''): Part {
+  return {
+    of: framework,
+    part,
+    async run() {
+      const report = join(tmpdir(), `skein-suite-${process.pid}.json`)
+      const vitest = join(root, 'node_modules', 'vitest', 'vitest.mjs')
+      const words = [vitest, 'run', file, '-t', test, '--reporter=json', `--outputFile=${report}`]
+      await outputOf(process.execPath, words, { env: { SKEIN_TEST_SIZE: 'full' } })
+      const counts = JSON.parse(readFileSync(report, 'utf8')) as { numPassedTests: number; numFailedTests: number }
+      await rm(report)
+      const { version } = JSON.parse(readFileSync(join(root, 'node_modules', framework, 'package.json'), 'utf8')) as {
+        version: string
+      }
+      return resultOf(version, { passed: counts.numPassedTests, failed: counts.numFailedTests, leftOut: {} })
+    },
+  }
+}
+
+const claude = '@anthropic-ai/claude-agent-sdk'
+
+/** Its package has the tests of a session store. The programs that it brings for each platform are left out. */
+const claudeSessions: Part = {
+  of: claude,
+  part: 'session store',
+  async run() {
+    const version = isNewest ? await newestPackage(claude) : '0.3.355'
+    const modules = await npmPackages([`${claude}@${version}`], ['--omit=optional', '--omit=peer'])
+    const { runSessionStoreConformance } = (await import(join(modules, claude, 'testing.mjs'))) as {
+      readonly runSessionStoreConformance: (
+        makeStore: () => SkeinSessionStore,
+        options: { readonly test: (name: string, run: () => Promise<void>) => void },
+      ) => void
+    }
+    const client = await connect({ node: await nodeUrl(), agent: 'suite' })
+    const tests: (readonly [name: string, run: () => Promise<void>])[] = []
+    const test = (name: string, run: () => Promise<void>): void => void tests.push([name, run])
+    runSessionStoreConformance(() => new SkeinSessionStore(client.space(`suite-${crypto.randomUUID()}`)), { test })
+    let failed = 0
+    for (const [name, run] of tests) {
+      try {
+        await run()
+      } catch (error) {
+        process.stderr.write(`${name}: ${String(error)}\n`)
+        failed++
+      }
+    }
+    await client.close()
+    return resultOf(version, { passed: tests.length - failed, failed, leftOut: {} }, 14)
+  },
+}
+
+/** A turn goes on at another host when the first one dies, and its tool acts once. */
+function afterCrash(extra: string): Part {
+  const { name, version } = frameworkOf(extra)
+  return {
+    of: name,
+    part: 'a host dies',
+    async run() {
+      const problem = await problemAfterCrash(await pythonOf(extra), extra)
+      if (problem !== undefined) process.stderr.write(`${problem}\n`)
+      return resultOf(version, {
+        passed: problem === undefined ? 1 : 0,
+        failed: problem === undefined ? 0 : 1,
+        leftOut: {},
+      })
+    },
+  }
+}
+
+export const parts: readonly Part[] = [
+  ofPython({ extra: 'langgraph', part: 'checkpointer', least: 66 }),
+  ofPython({
+    extra: 'langgraph',
+    part: 'store',
+    least: 76,
+    source: 'langgraph-checkpoint-sqlite==3.1.2',
+    tests: ['tests/test_store.py'],
+    replaces: ['SqliteStore'],
+    leavesOut: {
+      'the node computes vectors': 'test_vector|test_embed|test_scores|test_non_ascii',
+      'about SQL': 'MIGRATIONS|_escape_glob|_match_pattern|sql_injection_vuln|indexable',
+    },
+  }),
+  ofPython({
+    extra: 'openai',
+    part: 'session',
+    least: 52,
+    source: `openai-agents==${frameworkOf('openai').version}`,
+    tests: ['tests/memory/test_session.py', 'tests/memory/test_session_limit.py'],
+    replaces: ['SQLiteSession'],
+    leavesOut: {
+      'about SQLite': String.raw`session\w*\._|_drop_sqlite_table|sqlite3\.|SQLiteSession is closed|_await_mutation`,
+    },
+  }),
+  ofPython({ extra: 'openai', part: 'turn' }),
+  ofPython({ extra: 'claude', part: 'session store', least: 13 }),
+  ofPython({ extra: 'adk', part: 'session service' }),
+  ...[...extras.keys()].map((extra) => ofPython({ extra, part: 'guide' })),
+  ...['langgraph', 'openai', 'adk', 'pydantic-ai'].flatMap((extra) => [
+    afterCrash(extra),
+    ofPython({ extra, part: 'approvals' }),
+  ]),
+  ofJavaScript('@langchain/langgraph', 'checkpointer', 'packages/frameworks/saver.test.ts'),
+  ofJavaScript('@langchain/langgraph', 'store', 'packages/frameworks/store.test.ts'),
+  ofJavaScript('@openai/agents-core', 'session', 'packages/frameworks/openai.test.ts'),
+  claudeSessions,
+  ofJavaScript(
+    '@langchain/langgraph',
+    'a host dies',
+    'test/integration/frameworks/turns.scheduled.test.ts',
+    'langgraph:',
+  ),
+  ofJavaScript('@openai/agents-core', 'a host dies', 'test/integration/frameworks/turns.scheduled.test.ts', 'openai:'),
+  ofJavaScript('ai', 'a host dies', 'test/integration/frameworks/turns.scheduled.test.ts', 'ai:'),
+]

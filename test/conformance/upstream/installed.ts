@@ -1,0 +1,131 @@
+/** Installs what the suites need under the cache folder of the user, each in a folder of its own. */
+import { spawn } from 'node:child_process'
+import { existsSync } from 'node:fs'
+import { mkdir, rm, writeFile } from 'node:fs/promises'
+import { homedir } from 'node:os'
+import { basename, join } from 'node:path'
+
+export const cache = join(process.env['XDG_CACHE_HOME'] ?? join(homedir(), '.cache'), 'skein', 'suites')
+const root = join(import.meta.dirname, '../../..')
+
+/** Take the newest versions that our adapters accept, in place of the pinned ones. */
+export const isNewest = process.argv.includes('--newest')
+
+interface Running {
+  readonly cwd?: string
+  readonly env?: Readonly<Record<string, string>>
+  readonly timeout?: number
+}
+
+/** Fails if the program does. */
+export async function run(command: string, args: readonly string[], running: Running = {}): Promise<string> {
+  const { code, output } = await ended(command, args, running)
+  if (code !== 0) throw new Error(`${command} ${args.join(' ')} ended with ${String(code)}\n${output.slice(-20_000)}`)
+  return output
+}
+
+export async function outputOf(command: string, args: readonly string[], running: Running = {}): Promise<string> {
+  return (await ended(command, args, running)).output
+}
+
+async function ended(
+  command: string,
+  args: readonly string[],
+  { cwd = root, env = {}, timeout = 0 }: Running,
+): Promise<{ readonly code: unknown; readonly output: string }> {
+  const child = spawn(command, args, {
+    cwd,
+    env: { ...process.env, ...env },
+    stdio: ['ignore', 'pipe', 'pipe'],
+    timeout,
+  })
+  let output = ''
+  for (const stream of [child.stdout, child.stderr]) stream.setEncoding('utf8').on('data', (text) => (output += text))
+  const code = await new Promise((resolve, reject) => child.on('error', reject).on('close', resolve))
+  return { code, output }
+}
+
+/** The newest version of a Python package, perhaps below another one. */
+export async function newestOf(name: string, end = '9999'): Promise<string> {
+  const found = await run('python3', ['-m', 'pip', 'index', 'versions', '--disable-pip-version-check', name])
+  const all = /^Available versions: (.*)$/m.exec(found)?.[1]?.split(', ') ?? []
+  const before = all.find((version) => version.localeCompare(end, 'en', { numeric: true }) < 0)
+  if (before === undefined) throw new Error(`there is no ${name} below ${end}`)
+  return before
+}
+
+/** The newest version of an npm package. */
+export async function newestPackage(name: string, isStable: boolean = true): Promise<string> {
+  if (isStable) return (await run('npm', ['view', name, 'version'])).trim()
+  const all = JSON.parse(await run('npm', ['view', name, 'versions', '--json'])) as readonly string[]
+  return all.at(-1) ?? ''
+}
+
+/** For one download, so that a slow registry does not hold CI up. The next run finds the finished downloads in the cache of `pip`. */
+export const timeout = 180_000
+
+/** A suite is left out for this reason. A registry that is slow or away says nothing about this project. */
+export class NotInstalled extends Error {}
+
+const installed = new Map<string, Promise<string>>()
+
+/** Installs something unless it was done before. A folder that an interrupted run left is made again. */
+export function once(folder: string, install: (folder: string) => Promise<unknown>): Promise<string> {
+  const made = async (): Promise<string> => {
+    if (existsSync(`${folder}.done`)) return folder
+    await rm(folder, { recursive: true, force: true })
+    await mkdir(folder, { recursive: true })
+    await install(folder).catch((error: Error) => {
+      throw new NotInstalled(error.message)
+    })
+    await writeFile(`${folder}.done`, '')
+    return folder
+  }
+  const folderMade = installed.get(folder) ?? made()
+  installed.set(folder, folderMade)
+  return folderMade
+}
+
+/** Installs npm packages, such as `yjs@13.6.31`, and returns their `node_modules`. */
+export async function npmPackages(packages: readonly string[], options: readonly string[] = []): Promise<string> {
+  const folder = await once(join(cache, packages.join(' ').replaceAll(/[^\w.]+/g, '-')), async (made) => {
+    await run('npm', ['install', '--prefix', made, '--no-audit', ...options, ...packages], { timeout })
+  })
+  return join(folder, 'node_modules')
+}
+
+/** Folders of a public repository, at a tag or commit. `prepare` may change them. */
+export function gitFolder(
+  address: string,
+  commit: string,
+  folders: readonly string[],
+  prepare: (folder: string) => Promise<void> = async () => undefined,
+): Promise<string> {
+  return once(join(cache, `${basename(address)}-${commit}`), async (folder) => {
+    const git = (...words: readonly string[]): Promise<string> => run('git', words, { cwd: folder, timeout })
+    await git('init', '-q')
+    await git('sparse-checkout', 'set', '--no-cone', ...folders.map((one) => `/${one}/`))
+    await git('fetch', '-q', '--depth', '1', '--filter=blob:none', address, commit)
+    // Without this, a file that the checkout needs is not looked for at the address.
+    await git('config', 'remote.origin.url', address)
+    await git('config', 'remote.origin.promisor', 'true')
+    await git('checkout', '-q', 'FETCH_HEAD')
+    await prepare(folder)
+  })
+}
+
+/** Returns the Python that has these packages. */
+export async function pythonWith(packages: readonly string[], isConstrained = true): Promise<string> {
+  const name = packages.join(' ').replaceAll(/[^\w.]+/g, '-')
+  const folder = join(cache, name)
+  const python = join(folder, process.platform === 'win32' ? 'Scripts/python.exe' : 'bin/python')
+  await once(folder, async () => {
+    process.stderr.write(`Installing ${packages.join(', ')}\n`)
+    await run('python3', ['-m', 'venv', folder])
+    const versions = isConstrained ? ['-c', join(root, 'test/integration/frameworks', 'constraints.txt')] : []
+    await run(python, ['-m', 'pip', 'install', '-q', '--disable-pip-version-check', ...versions, ...packages], {
+      timeout,
+    })
+  })
+  return python
+}

@@ -1,0 +1,122 @@
+/** The frame of the console: places, keys, the connection, and tokens. */
+import { mkdtemp, rm } from 'node:fs/promises'
+import { createServer, request, type IncomingMessage } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterAll, beforeAll, expect, test } from 'vitest'
+import { daemon, skein } from '../../support/cli/cli.test-kit.ts'
+import { freePort } from '../../cluster/ports.ts'
+import { openTab } from './browser.ts'
+import { describeInBrowser } from './stage.ts'
+
+describeInBrowser('the frame', (stage) => {
+  let dir: string
+  beforeAll(async () => {
+    dir = await mkdtemp(join(tmpdir(), 'skein-shell-'))
+  })
+  afterAll(async () => {
+    await rm(dir, { recursive: true, force: true })
+  })
+
+  test('a link with a code logs in once', async () => {
+    const place = join(dir, 'token')
+    await using node = await daemon(['--dir', place])
+    await skein(['key', 'agent', 'new', 'bot', '--dir', place])
+    await using without = await openTab(stage.browser, node.ready.http)
+    expect(await without.page.locator('h1').textContent()).toBe('This node asks for a token')
+    const link = (await skein(['ui', '--dir', place, '--agent', 'ann'])).out.trim()
+    await using tab = await openTab(stage.browser, link)
+    await tab.page.getByText('You are ann.').waitFor()
+    expect(tab.page.url()).not.toContain('code')
+    expect(tab.faults).toEqual([])
+    await using again = await openTab(stage.browser, link)
+    expect(await again.page.locator('h1').textContent()).toBe('This node asks for a token')
+    // In a tab that shows the console already, only the end of the address changes.
+    const { page } = without
+    await page.goto((await skein(['ui', '--dir', place, '--agent', 'ann'])).out.trim())
+    await page.getByText('You are ann.').waitFor()
+  })
+
+  test('the page says when the node is lost, and continues when it is back', async () => {
+    const place = join(dir, 'lost')
+    const up = ['--dir', place, '--http', `127.0.0.1:${await freePort()}`]
+    await using first = await daemon(up)
+    await using tab = await openTab(stage.browser, first.ready.http)
+    await first.stop('SIGKILL')
+    await tab.page.getByText('The node has not answered').waitFor()
+    await using second = await daemon(up)
+    await tab.page.getByText('The node has not answered').waitFor({ state: 'detached' })
+    expect(second.ready.http).toBe(first.ready.http)
+  })
+
+  test('a node that goes silent without closing its connections is noticed', async () => {
+    await using node = await daemon(['--dir', join(dir, 'silent')])
+    await using tab = await openTab(stage.browser, node.ready.http)
+    const { page } = tab
+    await page.clock.install()
+    await page.reload()
+    await page.locator('h1').waitFor()
+    node.child.kill('SIGSTOP')
+    await page.clock.runFor(60_000)
+    await page.getByText('The node has not answered').waitFor()
+    node.child.kill('SIGCONT')
+  })
+
+  test('keyboard shortcuts open the screens, and can be turned off', async () => {
+    await using node = await daemon(['--dir', join(dir, 'keys')])
+    await using tab = await openTab(stage.browser, node.ready.http)
+    const { page } = tab
+    await page.keyboard.press('?')
+    await page.getByRole('dialog').getByText('find or go to').waitFor()
+    await page.getByLabel('Use these keys').uncheck()
+    await page.keyboard.press('Escape')
+    await page.keyboard.press('?')
+    expect(await page.getByRole('dialog').count()).toBe(0)
+    expect(tab.faults).toEqual([])
+  })
+
+  test('the console works behind a proxy that adds a path prefix', async () => {
+    await using node = await daemon(['--dir', join(dir, 'proxy')])
+    await using proxy = await openProxy('/skein', node.ready.http)
+    await using tab = await openTab(stage.browser, `${proxy.url}/skein/#/fleet`)
+    await tab.page.locator('.here').getByText('Live from').waitFor()
+    expect(tab.faults).toEqual([])
+  })
+
+  test('with `--ui none`, the node serves no page', async () => {
+    await using node = await daemon(['--dir', join(dir, 'none'), '--ui', 'none'])
+    expect((await fetch(`${node.ready.http}/`)).status).toBe(404)
+  })
+})
+
+/** Passes on what is below `path`, without it, as a reverse proxy does. */
+async function openProxy(path: string, to: string): Promise<AsyncDisposable & { readonly url: string }> {
+  const { hostname, port } = new URL(to)
+  const passed = ({ method, url = '', headers }: IncomingMessage) =>
+    request({ hostname, port, method, path: url.slice(path.length), headers, agent: false })
+  const server = createServer((incoming, outgoing) => {
+    const further = passed(incoming)
+    further.on('response', (answer) => answer.pipe(outgoing.writeHead(answer.statusCode ?? 502, answer.headers)))
+    incoming.pipe(further)
+  })
+  server.on('upgrade', (incoming, socket) => {
+    const further = passed(incoming)
+    further.on('upgrade', ({ headers }, other, first) => {
+      const lines = Object.entries(headers).map(([name, value]) => `${name}: ${String(value)}\r\n`)
+      socket.write(`HTTP/1.1 101 Switching Protocols\r\n${lines.join('')}\r\n`)
+      socket.write(first)
+      other.pipe(socket).pipe(other)
+      for (const end of [socket, other]) end.on('error', () => [socket, other].forEach((one) => one.destroy()))
+    })
+    further.end()
+  })
+  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+  return {
+    url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    [Symbol.asyncDispose]: async () => {
+      server.closeAllConnections()
+      server.close()
+    },
+  }
+}

@@ -1,0 +1,147 @@
+/**
+ * Data directories that other versions have written, each in one file with the answers of its node. `npm run test:suite -- upgrade --save` makes
+ * them, and every later version must read them.
+ */
+import { lstatSync, mkdirSync, readFileSync, readdirSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { brotliCompressSync, brotliDecompressSync } from 'node:zlib'
+
+export const savedDir: string = join(import.meta.dirname, 'data')
+const suffix = '.json.br'
+
+type Body = Readonly<Record<string, unknown>>
+/** Sends a request to a node. Throws unless it is answered with 200. */
+export type Ask = (method: string, path: string, body?: unknown, agent?: string) => Promise<Body>
+
+interface Saved {
+  /** By path, as base64. */
+  readonly files: Readonly<Record<string, string>>
+  readonly answers: Answers
+}
+
+export interface Answers {
+  /** By space and key. */
+  readonly entries: Readonly<Record<string, unknown>>
+  readonly tasks: readonly Body[]
+  readonly conflicts: readonly Body[]
+  /** The length of a history. */
+  readonly changes: number
+}
+
+export const savedVersions = (): string[] =>
+  readdirSync(savedDir).flatMap((name) => (name.endsWith(suffix) ? name.slice(0, -suffix.length) : []))
+
+export function save(version: string, dir: string, answers: Answers): void {
+  const paths = readdirSync(dir, { recursive: true, encoding: 'utf8' }).filter((path) =>
+    lstatSync(join(dir, path)).isFile(),
+  )
+  const files = Object.fromEntries(paths.map((path) => [path, readFileSync(join(dir, path)).toString('base64')]))
+  writeFileSync(
+    join(savedDir, version + suffix),
+    brotliCompressSync(JSON.stringify({ files, answers } satisfies Saved)),
+  )
+}
+
+/** Puts the directory of a version at `dir`, and returns what its node had answered. */
+export function restoreSaved(version: string, dir: string): Answers {
+  const packed = brotliDecompressSync(readFileSync(join(savedDir, version + suffix)))
+  const { files, answers } = JSON.parse(packed.toString()) as Saved
+  for (const [path, content] of Object.entries(files)) {
+    mkdirSync(join(dir, dirname(path)), { recursive: true, mode: 0o700 })
+    writeFileSync(join(dir, path), Buffer.from(content, 'base64'), { mode: 0o600 })
+  }
+  return answers
+}
+
+const operations: readonly (readonly [key: string, type: string, op: string, args: Body])[] = [
+  ['register', 'register', 'set', { value: { any: ['value', 1.5, null] } }],
+  ['record', 'record', 'set', { fields: { status: 'todo', owner: { name: 'ada' }, gone: 1 } }],
+  ['record', 'record', 'unset', { paths: ['gone'] }],
+  ['counter', 'counter', 'incr', { by: 7 }],
+  ['set', 'set', 'add', { values: ['a', 'b', { c: 1 }] }],
+  ['set', 'set', 'remove', { values: ['b'] }],
+  ['flag', 'flag', 'enable', {}],
+  ['log', 'log', 'append', { values: [1, 2, 3] }],
+  ['list', 'list', 'insert', { at: 0, values: ['x', 'y', 'z'] }],
+  ['list', 'list', 'move', { from: 2, to: 0 }],
+  ['claim', 'claim', 'acquire', { ttlMs: 60_000 }],
+  ['claim', 'claim', 'release', { fence: 1 }],
+  ['budget', 'budget', 'grant', { amount: 1_000 }],
+  ['budget', 'budget', 'spend', { amount: 30 }],
+  ['budget', 'budget', 'reserve', { amount: 50 }],
+  ['text', 'text', 'insert', { at: 0, text: 'to be or not to be' }],
+  ['text', 'text', 'delete', { at: 0, count: 6 }],
+  ['doc', 'doc', 'set', { path: ['title'], value: 'a plan' }],
+  ['doc', 'doc', 'set', { path: ['steps'], value: [{ do: 'this' }] }],
+]
+
+const run = (ask: Ask, space: string, key: string, body: Body, agent?: string): Promise<Body> =>
+  ask('POST', `/v1/spaces/${space}/entries/${key}/ops`, body, agent)
+
+/** One of everything. */
+export async function fill(ask: Ask): Promise<void> {
+  for (const [key, type, op, args] of operations) await run(ask, 'saved', key, { type, op, ...args })
+  await run(ask, 'saved', 'deleted', { type: 'counter', op: 'incr', by: 1 })
+  await ask('DELETE', '/v1/spaces/saved/entries/deleted')
+  const effect = { effect: { keyForMs: 3_600_000 }, spend: { budget: 'budget', amount: 10 }, undo: true }
+  const attempt = async (task: string, more: Body = {}): Promise<string> => {
+    const { task: taken } = await ask('POST', '/v1/tasks/saved/begin', { task, input: task, ...more })
+    return String((taken as Body)['attempt'])
+  }
+  const end = (task: string, attempt: string, outcome: Body): Promise<Body> =>
+    ask('POST', '/v1/tasks/saved/finish', { task, attempt, ...outcome })
+  await ask('POST', '/v1/tasks/saved', { task: 'work/waits', input: 1, priority: 0 })
+  await end('work/done', await attempt('work/done'), { result: 'ok' })
+  await end('refund/done', await attempt('refund/done', effect), { result: 1, receipt: 're_1' })
+  await end('refund/undone', await attempt('refund/undone', effect), { result: 1, receipt: 're_2' })
+  await ask('POST', '/v1/tasks/saved/answer', { task: 'refund/undone', answer: 'undo' })
+  await end('refund/unknown', await attempt('refund/unknown', { effect: {} }), { error: 'no answer', isUnknown: true })
+  await ask('POST', '/v1/tasks/saved', { task: 'refund/approve', input: 1, approve: true, ...effect })
+  await ask('POST', '/v1/tasks/saved', { task: 'ask/open', input: 1, ask: { question: 'Which?', options: ['a', 'b'] } })
+  const rules = [{ rule: 'effect', prefix: 'refund-', receipt: 'receipt', overwritten: true }]
+  await ask('PUT', '/v1/spaces/disputed', { version: 1, rules })
+  for (const agent of ['ada', 'cyd']) {
+    await run(ask, 'disputed', 'refund-1', { type: 'record', op: 'set', fields: { receipt: agent } }, agent)
+  }
+  await run(ask, 'later', 'refills', { type: 'budget', op: 'refill', amount: 50, every: '0 0 * * *', timeZone: 'UTC' })
+  await run(ask, 'later', 'budget', { type: 'budget', op: 'grant', amount: 100 })
+  await run(ask, 'later', 'budget', { type: 'budget', op: 'spend', amount: 20 })
+  await run(ask, 'later', 'budget', { type: 'budget', op: 'reimburse', amount: 5 })
+  await ask('POST', '/v1/tasks/later', { task: 'report/every', input: 1, every: { cron: '0 0 1 1 *' } })
+  const link = 'https://provider.example/{receipt}'
+  await ask('POST', '/v1/tasks/later', {
+    task: 'refund/1',
+    input: 1,
+    effect: { keyForMs: 1_000, link },
+    spend: { budget: 'budget', amount: 5, keep: true },
+  })
+  await ask('POST', '/v1/memory/later', {
+    memories: [
+      { about: 'ada', text: 'likes tea' },
+      { about: 'ada', key: 'town', value: { name: 'Oslo' } },
+    ],
+  })
+  const files = [
+    { agent: 'ada', tenant: 'acme', plan: 'free' },
+    { plan: 'free', runtime: { command: ['node', 'agent.mjs'] } },
+  ]
+  await ask('POST', '/v1/agents/later', { files })
+}
+
+/** The answers of a node about these entries. */
+export async function answersOf(ask: Ask): Promise<Answers> {
+  const entries: Record<string, unknown> = {}
+  for (const space of ['saved', 'disputed', 'later']) {
+    const { entries: page = [] } = await ask('GET', `/v1/spaces/${space}/entries?limit=500`).catch((): Body => ({}))
+    for (const { key, value } of page as readonly { key: string; value: unknown }[]) {
+      // The rest of a budget that refills depends on the time.
+      if (!key.startsWith('refills')) entries[`${space} ${key}`] = value
+    }
+  }
+  const { tasks } = await ask('GET', '/v1/tasks/saved?limit=100')
+  const states = (tasks as readonly Body[]).map(({ id, state, input, result }) => ({ id, state, input, result }))
+  const { conflicts } = await ask('GET', '/v1/conflicts?limit=100')
+  const open = (conflicts as readonly Body[]).map(({ id, rule, state }) => ({ id, rule, state }))
+  const { items } = await ask('GET', '/v1/spaces/saved/entries/record/history')
+  return { entries, tasks: states, conflicts: open, changes: (items as readonly unknown[]).length }
+}

@@ -1,0 +1,74 @@
+/**
+ * One agent uses everything that asks little of a caller and much of a node: requests that wait for tasks under very many names, subscriptions,
+ * inputs with very many parts, reports, tasks that fail, codes, and spaces that do not exist.
+ */
+import { Agent } from 'node:http'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { StreamClient } from '../../support/service/http/stream.test-kit.ts'
+import { ask } from '../../cluster/http.ts'
+
+const openTasks = 20_000
+const tasksAtOnce = 1_000
+const waitingRequests = 1_000
+const timeoutMs = 60_000
+/** Between two requests of a kind. Without it, the attack would only show how fast the processor is. */
+const pauseMs = 100
+
+export async function callers(url: string, token: string, forMs: number): Promise<void> {
+  using agent = Object.assign(new Agent({ keepAlive: true }), { [Symbol.dispose]: () => agent.destroy() })
+  const door = { port: Number(new URL(url).port), agent }
+  const headers = { authorization: `Bearer ${token}` }
+  const post = (path: string, body: object, more = {}) =>
+    ask(door, 'POST', path, { body, headers: { ...headers, ...more }, timeoutMs })
+  for (let filed = 0; filed < openTasks; filed += tasksAtOnce) {
+    const operations = Array.from({ length: tasksAtOnce }, (_, at) => {
+      return { key: `task/t${at % 20}/${filed + at}`, type: 'task', op: 'add', input: at }
+    })
+    await post('/v1/spaces/hoard/transact', { operations })
+  }
+  const untilMs = performance.now() + forMs
+  const again = async (send: (at: number) => Promise<unknown>): Promise<void> => {
+    for (let at = 0; performance.now() < untilMs; at++) {
+      await send(at)
+      await sleep(pauseMs)
+    }
+  }
+  const uris = Array.from({ length: 10_000 }, (_, at) => `skein://entries/jobs/${at}`)
+  const listening = { jsonrpc: '2.0', id: 1, method: 'subscriptions/listen' }
+  const accepting = { accept: 'application/json, text/event-stream' }
+  const input = Array.from({ length: 200_000 }, () => 'a')
+  await Promise.all([
+    waitForTasks(url, token, untilMs),
+    again(() => post('/mcp', { ...listening, params: { notifications: { resourceSubscriptions: uris } } }, accepting)),
+    again(() => post('/v1/tasks/hoard', { task: 'large/1', input })),
+    again(() => ask(door, 'GET', '/v1/tasks', { headers, timeoutMs })),
+    again(() => ask(door, 'GET', '/metrics', { headers, timeoutMs })),
+    again(() => post('/v1/codes', {})),
+    again((at) => post(`/v1/tasks/junk-${at}/next`, { names: ['x'] })),
+    again(async (at) => {
+      const task = `refund/mine-${performance.now()}-${at}`
+      const begun = await post('/v1/tasks/jobs/begin', { task, input: at })
+      const { attempt } = Object(begun.kind === 'answer' ? begun.body['task'] : undefined) as { attempt?: string }
+      if (attempt !== undefined) await post('/v1/tasks/jobs/finish', { task, attempt, error: 'failed' })
+    }),
+  ])
+}
+
+/** Sent once. Each change of a task would be compared with all their names. */
+async function waitForTasks(url: string, token: string, untilMs: number): Promise<void> {
+  const names = Array.from({ length: 1_000 }, (_, at) => `a${at}`)
+  while (performance.now() < untilMs) {
+    try {
+      await using stream = await StreamClient.open(url, { headers: { authorization: `Bearer ${token}` } })
+      stream.socket.removeAllListeners('message')
+      for (let id = 0; id < waitingRequests; id++) {
+        stream.send({ id, do: 'nextTask', space: 'jobs', names, waitMs: 60_000 })
+        if (id % 200 === 0) await sleep(pauseMs)
+      }
+      await Promise.race([stream.closed, sleep(Math.max(0, untilMs - performance.now()))])
+    } catch {
+      // Refused, for now.
+      await sleep(pauseMs)
+    }
+  }
+}

@@ -1,0 +1,116 @@
+/** The other agents: each has its own token, sends some ordinary requests a second, and has a watch. */
+import { Agent, get } from 'node:http'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { ask, type Asked } from '../../cluster/http.ts'
+
+const everyMs = 200
+/** A request that waits longer counts as refused. */
+const timeoutMs = 30_000
+const maxSockets = 8
+/** One in this many requests uses a new connection. */
+const freshEvery = 10
+
+export interface Found {
+  readonly latenciesMs: readonly number[]
+  /** The refused and lost requests, in words. */
+  readonly refused: readonly string[]
+}
+
+/**
+ * Runs until the signal. Requests are sent when they are due, whether or not earlier ones were answered, so a stall
+ * counts for each of them.
+ */
+export async function neighbours(url: string, tokens: readonly string[], until: AbortSignal): Promise<Found> {
+  const all = await Promise.all(tokens.map((token, number) => neighbour(url, token, `agent-${number}`, until)))
+  return { latenciesMs: all.flatMap(({ latenciesMs }) => latenciesMs), refused: all.flatMap(({ refused }) => refused) }
+}
+
+async function neighbour(url: string, token: string, name: string, until: AbortSignal): Promise<Found> {
+  const port = Number(new URL(url).port)
+  using agent = Object.assign(new Agent({ keepAlive: true, maxSockets }), { [Symbol.dispose]: () => agent.destroy() })
+  const authorization = { authorization: `Bearer ${token}` }
+  const latenciesMs: number[] = []
+  const refused: string[] = []
+  const post = (key: string, body: object, headers = {}): readonly [string, string, object] => [
+    'POST',
+    `${key}/ops`,
+    { body, headers: { ...authorization, ...headers } },
+  ]
+  const count = { type: 'counter', op: 'incr', by: 1 }
+  const first = post(`${name}-count`, count, { 'idempotency-key': `${name}-${performance.now()}` })
+  const requests = [
+    post(name, { type: 'record', op: 'set', fields: { status: 'doing', note: 'x'.repeat(200) } }),
+    ['GET', name, { headers: authorization }],
+    post(`${name}-count`, count),
+    ['GET', `?prefix=${name}&limit=10`, { headers: authorization }],
+    post(`${name}-doc`, { type: 'doc', op: 'set', path: ['title'], value: 'a plan' }),
+    ['GET', `${name}/history?limit=5`, { headers: authorization }],
+    post(`${name}-text`, { type: 'text', op: 'insert', at: 0, text: 'word ' }),
+  ] as const
+  const send = async ([method, path, options]: readonly [string, string, object], fresh: boolean): Promise<Asked> => {
+    const door = { port, agent: fresh ? new Agent() : agent }
+    const asked = await ask(door, method, `/v1/spaces/jobs/entries${path.startsWith('?') ? '' : '/'}${path}`, {
+      ...options,
+      timeoutMs,
+    })
+    const what = asked.kind === 'answer' ? (asked.status >= 400 ? String(asked.body['code']) : '') : asked.kind
+    if (what !== '') refused.push(`${method} ${path}: ${what}${asked.kind === 'lost' ? ` (${asked.why})` : ''}`)
+    return asked
+  }
+  await send(first, false)
+  const others = await useOthers(port, authorization, name)
+  const watching = watch(port, authorization, until, (what) => refused.push(what))
+  const answers: Promise<void>[] = []
+  const sendAt = async (at: number, dueMs: number): Promise<void> => {
+    await send(requests[at % requests.length] as (typeof requests)[number], at % freshEvery === 0)
+    latenciesMs.push(performance.now() - dueMs)
+  }
+  let dueMs = performance.now()
+  for (let at = 0; !until.aborted; at++, dueMs += everyMs) {
+    answers.push(sendAt(at, dueMs))
+    await sleep(Math.max(0, dueMs + everyMs - performance.now()))
+  }
+  await Promise.all([...answers, watching])
+  const again = await send(first, true)
+  if (again.kind === 'answer' && again.body['replayed'] !== true) refused.push('a repeated request was done twice')
+  refused.push(...(await others()))
+  return { latenciesMs, refused }
+}
+
+/** Things of which a node has only so many: a code for a link, a new space, and a turn at tasks of a name. Returns a check at the end. */
+async function useOthers(port: number, headers: object, name: string): Promise<() => Promise<readonly string[]>> {
+  const post = async (path: string, body: object): Promise<Readonly<Record<string, unknown>>> => {
+    const asked = await ask({ port, agent: new Agent() }, 'POST', path, { body, headers: { ...headers }, timeoutMs })
+    return asked.kind === 'answer' ? asked.body : { code: asked.kind }
+  }
+  const { code } = await post('/v1/codes', {})
+  return async () => {
+    const id = `${name}-${Math.round(performance.timeOrigin + performance.now())}`
+    const { token } = await post('/v1/codes/redeem', { code })
+    const { version } = await post(`/v1/spaces/${id}/entries/a/ops`, { type: 'counter', op: 'incr', by: 1 })
+    await post('/v1/tasks/jobs', { task: `refund/${id}`, input: 1 })
+    const { task } = await post('/v1/tasks/jobs/next', { names: ['refund'] })
+    return [
+      ...(token === undefined ? ['a code was forgotten'] : []),
+      ...(version === undefined ? ['no new space could be made'] : []),
+      ...(task === undefined ? ['an agent got none of the tasks that were ready'] : []),
+    ]
+  }
+}
+
+/** Resolves at the end, and reports if the watch ended before. */
+function watch(port: number, headers: object, until: AbortSignal, ended: (what: string) => void): Promise<void> {
+  return new Promise((resolve) => {
+    const over = (why: string): void => {
+      if (!until.aborted) ended(`a watch ended: ${why}`)
+      resolve()
+    }
+    const asked = get({ port, path: '/v1/watch?space=jobs', headers: { ...headers }, signal: until }, (answer) => {
+      if (answer.statusCode !== 200) over(`status ${answer.statusCode}`)
+      answer.resume()
+      answer.on('error', () => undefined)
+      answer.on('close', () => over('the connection was closed'))
+    })
+    asked.on('error', (error) => over(error.message))
+  })
+}

@@ -1,0 +1,82 @@
+/** Runs one attack against a fresh node while bystanders use it. Shared by the abuse suite and the `abuse` benchmark. */
+import { spawn } from 'node:child_process'
+import { readFileSync } from 'node:fs'
+import { mkdtempDisposable } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { tokensPath } from '../../../src/node/storage/data-dir.ts'
+import { TokenStore } from '../../../src/service/tokens.ts'
+import { startMeteredNode } from './metered-node.ts'
+import { neighbours, type Found } from './neighbours.ts'
+
+const bystanders = 8
+/** Hang timeout of the attacker, in addition to the duration of the attack. */
+const graceMs = 120_000
+/** Duration of each warm-up phase. A node loads and compiles code on the first request of each kind. */
+const warmMs = 3_000
+
+export interface Trial {
+  readonly attack: string
+  /** What the bystanders observed before the attack. */
+  readonly quiet: Found
+  /** What the bystanders observed during the attack. */
+  readonly attacked: Found
+  /** Processor time of the node's longest event-loop step during the attack. */
+  readonly longestStepMs: number
+  /** Peak resident memory, or undefined if the system does not report it. */
+  readonly memoryMb: number | undefined
+}
+
+/** Runs the bystanders alone for `quietMs`, then with the attacker for `attackMs`. Rejects if either process crashes. */
+export async function runTrial(attack: string, attackMs: number, quietMs = 0): Promise<Trial> {
+  await using dir = await mkdtempDisposable(join(tmpdir(), 'skein-abuse-'))
+  await using node = await startMeteredNode(dir.path, ['--listen', '127.0.0.1:0', '--http', '127.0.0.1:0'])
+  const store = new TokenStore(tokensPath(dir.path))
+  const tokenFor = (agent: string): string => {
+    return store.create({ agent, grants: [{ rights: ['read', 'write', 'work'] }] }).token
+  }
+  const tokens = Array.from({ length: bystanders }, (_, number) => tokenFor(`agent-${number}`))
+  const token = tokenFor('attacker')
+  const { url } = node
+  await node.calibrate()
+  await neighbours(url, tokens, AbortSignal.timeout(warmMs))
+  await attacking(attack, url, token, warmMs)
+  const quiet = await neighbours(url, tokens, AbortSignal.timeout(quietMs))
+  await node.calibrate()
+  await node.begin()
+  const stop = new AbortController()
+  const [attacked] = await Promise.all([
+    neighbours(url, tokens, stop.signal),
+    attacking(attack, url, token, attackMs).finally(() => stop.abort()),
+  ])
+  return { attack, quiet, attacked, longestStepMs: await node.end(), memoryMb: peakMb(node.pid) }
+}
+
+function attacking(name: string, url: string, token: string, forMs: number): Promise<void> {
+  const program = fileURLToPath(new URL('attacker.ts', import.meta.url))
+  const child = spawn(process.execPath, [program, name, url, token, String(forMs)], {
+    stdio: ['ignore', 'ignore', 'inherit'],
+  })
+  return new Promise((resolve, reject) => {
+    const late = setTimeout(() => child.kill('SIGKILL'), forMs + graceMs)
+    child.on('error', reject)
+    child.on('exit', (code, signal) => {
+      clearTimeout(late)
+      if (code === 0) resolve()
+      else reject(new Error(`the attack ${name} ended with ${code ?? signal}: it proves nothing`))
+    })
+  })
+}
+
+/** The bystanders' latency at the quantile `part`, in milliseconds. */
+export function percentile({ latenciesMs }: Found, part: number): number {
+  const sorted = latenciesMs.toSorted((one, other) => one - other)
+  return sorted[Math.ceil(part * sorted.length) - 1] ?? Infinity
+}
+
+function peakMb(pid: number | undefined): number | undefined {
+  if (process.platform !== 'linux') return undefined
+  const [, kilobytes] = /^VmHWM:\s*(\d+) kB$/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8')) ?? []
+  return kilobytes === undefined ? undefined : Number(kilobytes) / 1024
+}

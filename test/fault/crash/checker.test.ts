@@ -1,0 +1,269 @@
+/**
+ * Tests of the checker that judges the crash tests: a correct run has no finding, and each fault that is planted in the
+ * rows, or in the record of the tester, is found under the rule that it breaks. `npm run test:suite -- crash --plant …` does the
+ * same with real processes.
+ */
+import { afterAll, beforeAll, describe, expect, test } from 'vitest'
+import { openNode, type SkeinNode } from '../../../src/index.ts'
+import { prng } from '../../../src/base/prng.ts'
+import type { Row } from '../../../src/base/rows.ts'
+import type { OriginId } from '../../../src/crdt/dot.ts'
+import { rules, type Finding, type Rule } from './findings.ts'
+import { rowsOf } from './inspect.ts'
+import { Ledger, type Item } from './ledger.ts'
+import { Memory, rebuild } from './rebuild.ts'
+import { judge } from './tasks/checker.ts'
+import { make, Model, Workload, type Operation } from './workload.ts'
+
+const tables = { entry: 5, writer: 7, log: 8, segment: 9, leaf: 10, expiry: 11 }
+
+let node: SkeinNode
+let rows: readonly Row[]
+let ledger: Ledger
+
+beforeAll(async () => {
+  node = await openNode({ memory: true })
+  ledger = new Ledger()
+  const workload = new Workload(prng(7), 't', { prunes: false, deletesSpaces: false })
+  const write = async (operation: Operation, name: string): Promise<void> => {
+    const made = { ...operation, ...(operation.kind === 'write' && { durability: 'memory' as const }) }
+    ledger.issue(name, made)
+    const { outcome, durable } = make(node, made, name)
+    ledger.made(name, outcome)
+    workload.made(made, outcome)
+    await durable
+    ledger.acknowledge(name)
+  }
+  for (let i = 1; i <= 400; i++) await write(workload.next(node), `t.${i}`)
+  const common = { kind: 'write', space: 'work', agent: 'ann', durability: 'memory' } as const
+  await write({ ...common, ttlMs: 60_000, parts: [{ kind: 'set', key: 'ttl/late', value: 1 }] }, 't.ttl')
+  await write({ ...common, parts: [{ kind: 'acquire', key: 'claim/0', ttlMs: 60_000 }] }, 't.claim')
+  await write({ ...common, parts: [{ kind: 'set', key: 'register/end', value: 'the end' }] }, 't.end')
+  rows = await rowsOf(node)
+})
+
+afterAll(async () => {
+  await node.close()
+})
+
+function found(findings: readonly Finding[]): ReadonlySet<Rule> {
+  return new Set(findings.map(({ rule }) => rule))
+}
+
+/** Returns the findings after one row was changed, or removed if it is undefined. */
+function changed(
+  table: number,
+  change: (value: Uint8Array) => Uint8Array | undefined,
+  which: (matching: readonly Row[]) => Row | undefined = (matching) => matching[Math.floor(matching.length / 2)],
+): ReadonlySet<Rule> {
+  const victim = which(rows.filter(([key]) => key[0] === table))
+  if (victim === undefined) throw new Error(`no row of table ${table}`)
+  const harmed = rows.flatMap((row): Row[] => {
+    if (row !== victim) return [row]
+    const value = change(row[1])
+    return value === undefined ? [] : [[row[0], value]]
+  })
+  return found(rebuild(harmed).findings)
+}
+
+const flipLast = (value: Uint8Array): Uint8Array => value.with(value.length - 1, (value.at(-1) as number) ^ 1)
+const remove = (): undefined => undefined
+
+test('a run without a fault has no findings', async () => {
+  const picture = rebuild(rows)
+  expect(picture.findings).toEqual([])
+  const { findings, model, survivors, acknowledged } = ledger.settle(picture)
+  expect(findings).toEqual([])
+  expect(survivors).toBeGreaterThan(200)
+  expect(acknowledged).toBe(403)
+  expect(await model.compare(node)).toEqual([])
+  const memory = new Memory()
+  expect([...memory.meet(picture), ...memory.meet(picture)]).toEqual([])
+})
+
+describe('finds a fault in the rows:', () => {
+  test('a leaf with a wrong sum', () => expect(changed(tables.leaf, flipLast)).toContain('tree'))
+  test('a missing leaf', () => expect(changed(tables.leaf, remove)).toContain('tree'))
+  test('a missing entry', () => {
+    expect([...changed(tables.entry, remove)]).toEqual(expect.arrayContaining(['tree', 'replay']))
+  })
+  test('an entry with another value', () => {
+    expect([...changed(tables.entry, flipLast)].some((rule) => rule === 'tree' || rule === 'rows')).toBe(true)
+  })
+  test('a missing log row', () => expect(changed(tables.log, remove)).toContain('log'))
+  test('a log row with another body', () => {
+    // The end of a body contains the superseded dots or the value. Either way the chain changes.
+    const isFound = changed(tables.log, flipLast)
+    expect(isFound.has('chain') || isFound.has('log')).toBe(true)
+  })
+  test('an outdated writer row', () => {
+    const first = rows.find(([key]) => key[0] === tables.writer) as Row
+    // Its sequence, one lower: the vector no longer covers the newest sibling.
+    const lower = (value: Uint8Array): Uint8Array => {
+      const head = value[0] as number
+      const at = head < 0x80 ? 0 : head === 0xcc ? 1 : 2
+      return value.with(at, (value[at] as number) - 1)
+    }
+    const isFound = changed(tables.writer, lower, () => first)
+    expect([...isFound]).toEqual(expect.arrayContaining(['covered', 'log']))
+  })
+  test('a missing expiry row', () => expect(changed(tables.expiry, remove)).toContain('rows'))
+  test('a row that belongs to nothing', () => {
+    const stray: Row = [Uint8Array.of(tables.leaf, 99, 0, 0), Uint8Array.of(0)]
+    expect(found(rebuild([...rows, stray]).findings)).toContain('rows')
+  })
+})
+
+describe('finds a fault in the surviving writes:', () => {
+  const picture = () => rebuild(rows)
+
+  test('a missing acknowledged write', () => {
+    const lost = picture()
+    for (const { name, writers } of lost.spaces) {
+      for (const [origin, writer] of writers)
+        if (name === 'work') writers.set(origin, { ...writer, seq: writer.seq - 1 })
+    }
+    expect(found(ledger.settle(lost).findings)).toContain('acknowledged')
+  })
+
+  test('a missing write before a surviving one', () => {
+    const holed = picture()
+    const side = holed.spaces.find(({ name }) => name === 'side')
+    for (const [origin, writer] of side?.writers ?? []) side?.writers.set(origin, { ...writer, seq: 1 })
+    expect(found(ledger.settle(holed, () => false).findings)).toContain('prefix')
+  })
+
+  test('an acknowledged write that changed nothing, because of an earlier one that is now missing', () => {
+    const told = new Ledger()
+    const operation: Operation = {
+      kind: 'write',
+      space: 'new',
+      agent: 'ann',
+      durability: 'disk',
+      parts: [{ kind: 'flag', key: 'flag/0', on: true }],
+    }
+    told.issue('one', operation)
+    told.made('one', { dot: `${'a'.repeat(32)}-1`, generation: 1, results: [null], atMs: 0 })
+    told.issue('two', operation)
+    told.made('two', { generation: 1, results: [null], atMs: 0 })
+    told.acknowledge('two')
+    expect(found(told.settle(picture()).findings)).toContain('acknowledged')
+  })
+
+  test('a refused write in the log, or one under another dot', () => {
+    const altered = (change: (item: Item) => Item['outcome']): ReadonlySet<Rule> => {
+      const told = new Ledger()
+      for (const item of ledger.items) {
+        told.issue(item.name, item.operation)
+        const outcome = item.name === 't.end' ? change(item) : item.outcome
+        if (outcome !== undefined) told.made(item.name, outcome)
+      }
+      return found(told.settle(picture()).findings)
+    }
+    expect(altered(() => ({ error: 'busy', atMs: 0 }))).toContain('phantom')
+    expect(altered(() => ({ dot: `${'a'.repeat(32)}-1`, generation: 1, atMs: 0 }))).toContain('dot')
+  })
+
+  test('a dot with other bytes than before', () => {
+    const memory = new Memory()
+    memory.meet(picture())
+    const reused = picture()
+    const log = reused.spaces[0]?.logs.values().next().value
+    const [seq, row] = [...(log ?? [])][0] ?? []
+    if (seq !== undefined && row !== undefined) log?.set(seq, { ...row, body: flipLast(row.body) })
+    expect(found(memory.meet(reused))).toContain('dot')
+  })
+
+  test('a chain hash that has changed', () => {
+    const memory = new Memory()
+    memory.meet(picture())
+    const other = picture()
+    const writer = other.spaces[0]?.writers.values().next().value
+    if (writer !== undefined) writer.chain[0] = (writer.chain[0] as number) ^ 1
+    expect(found(memory.meet(other))).toContain('chain')
+  })
+
+  test('a reused incarnation, and a fence that decreased', () => {
+    const memory = new Memory()
+    const origin = 'ab'.repeat(16) as OriginId
+    expect(memory.incarnation(origin)).toEqual([])
+    expect(found(memory.incarnation(origin))).toContain('incarnation')
+    expect(memory.fence('work claim/0', 3)).toEqual([])
+    expect(found(memory.fence('work claim/0', 2))).toContain('fence')
+  })
+})
+
+describe('finds a fault in the values that are read:', () => {
+  /** A model with one more operation than the node. */
+  async function afterOneMore(operation: Omit<Extract<Operation, { kind: 'write' }>, 'kind' | 'agent' | 'durability'>) {
+    const model: Model = ledger.settle(rebuild(rows)).model
+    model.apply({ kind: 'write', agent: 'ann', durability: 'disk', ...operation }, { atMs: 0 })
+    return found(await model.compare(node))
+  }
+
+  test('a missing increment', async () => {
+    const isFound = await afterOneMore({ space: 'work', parts: [{ kind: 'incr', key: 'counter/tx', amount: 1 }] })
+    expect(isFound).toContain('counter')
+  })
+
+  test('a missing spending', async () => {
+    const isFound = await afterOneMore({ space: 'work', parts: [{ kind: 'spend', key: 'budget/0', amount: 1 }] })
+    expect(isFound).toContain('budget')
+  })
+
+  test('another value, and an entry that is missing or not listed', async () => {
+    const other = await afterOneMore({ space: 'work', parts: [{ kind: 'set', key: 'register/end', value: 2 }] })
+    expect(other).toContain('value')
+    const more = await afterOneMore({ space: 'work', parts: [{ kind: 'set', key: 'register/more', value: 2 }] })
+    expect([...more]).toEqual(expect.arrayContaining(['value', 'listed']))
+  })
+
+  test('an entry that should not be there', async () => {
+    expect(await afterOneMore({ space: 'work', parts: [{ kind: 'delete', key: 'register/end' }] })).toContain('phantom')
+  })
+
+  test('a fence that decreased', async () => {
+    const model = ledger.settle(rebuild(rows)).model
+    const parts = [{ kind: 'acquire', key: 'claim/0', ttlMs: 1 } as const]
+    const outcome = { atMs: 0, results: [{ fence: 1_000, until: 1 }] }
+    model.apply({ kind: 'write', space: 'work', agent: 'ann', durability: 'disk', parts }, outcome)
+    expect(found(await model.compare(node))).toContain('fence')
+  })
+
+  test('half a transaction', async () => {
+    await using other = await openNode({ memory: true })
+    other.space('work').register('register/tx-a').set('new')
+    other.space('work').register('register/tx-b').set('new')
+    expect(found(await new Model().compare(other))).toContain('whole')
+  })
+})
+
+test('every rule has a description', () => {
+  for (const meaning of Object.values(rules)) expect(meaning).toMatch(/^[A-Z].*\.$/)
+})
+
+test('finds a record that disagrees with the provider, unless it asks a person', () => {
+  const one = { id: 'find-sent/none', kind: 'find', fault: 'none', step: 'sent' } as const
+  const attempt = { attempt: '1-a', by: 'ann', at: 0 }
+  const base = { id: one.id, title: '', label: 'queued', says: '', input: null, priority: 2 } as const
+  const done = {
+    ...base,
+    state: 'done',
+    receipt: 're_1',
+    attempts: [{ ...attempt, end: 'done', receipt: 're_1' }],
+  } as const
+  const question = { why: 'twice', options: ['keep'], answers: [], advice: '', duplicateRisk: 'high' } as const
+  const asking = {
+    ...base,
+    state: 'asking',
+    question,
+    attempts: [...done.attempts, { ...attempt, end: 'lost' }],
+  } as const
+  const calm = { isApart: false, isAnswered: false }
+  expect(judge(one, done, ['re_1'], calm)).toBe('once')
+  for (const made of [[], ['re_2'], ['re_1', 're_2']]) expect(judge(one, done, made, calm)).toHaveProperty('wrong')
+  expect(judge(one, { ...base, state: 'running', attempts: [] }, [], calm)).toHaveProperty('wrong')
+  expect(judge(one, asking, ['re_1', 're_2'], calm)).toHaveProperty('wrong')
+  expect(judge(one, asking, ['re_1', 're_2'], { ...calm, isApart: true })).toBe('twice')
+  expect(judge(one, asking, ['re_1', 're_2', 're_3'], { ...calm, isApart: true })).toHaveProperty('wrong')
+})

@@ -1,0 +1,173 @@
+/**
+ * The record of the tester about one run of a node: each operation before it was made, its immediate result, and its
+ * acknowledgement. After the crash it is compared with the rows. A node applies its operations in one order and stores
+ * batches in that order. So the surviving operations must be a prefix of the list that contains all acknowledged ones.
+ * Then the state must exactly match the model of that prefix.
+ */
+import type { OriginId } from '../../../src/crdt/dot.ts'
+import { decodeDelta } from '../../../src/crdt/delta.ts'
+import { Findings, type Finding } from './findings.ts'
+import type { LogRow, Picture, SpacePicture } from './rebuild.ts'
+import { Model, type Operation, type Outcome } from './workload.ts'
+
+export interface Item {
+  /** Unique over all runs. It is in the log as the reason. */
+  readonly name: string
+  readonly operation: Operation
+  /** Absent if the process died before it could report it. */
+  outcome?: Outcome
+  acknowledged: boolean
+}
+
+export interface Settlement {
+  readonly findings: readonly Finding[]
+  /** The expected state after the surviving operations. */
+  readonly model: Model
+  readonly survivors: number
+  /** Acknowledged operations that were looked for. */
+  readonly acknowledged: number
+}
+
+export class Ledger {
+  /** The state that earlier runs left. */
+  #base = new Model()
+  #items: Item[] = []
+  readonly #byName = new Map<string, Item>()
+
+  get items(): readonly Item[] {
+    return this.#items
+  }
+
+  issue(name: string, operation: Operation): void {
+    const item: Item = { name, operation, acknowledged: false }
+    this.#items.push(item)
+    this.#byName.set(name, item)
+  }
+
+  made(name: string, outcome: Outcome): void {
+    this.#item(name).outcome = outcome
+  }
+
+  acknowledge(name: string): void {
+    this.#item(name).acknowledged = true
+  }
+
+  #item(name: string): Item {
+    const item = this.#byName.get(name)
+    if (item === undefined) throw new Error(`nothing called ${name} was issued`)
+    return item
+  }
+
+  /** Compares the list with the data. `count` and `isAcknowledged` select an earlier moment, for power cuts. */
+  settle(
+    picture: Picture,
+    isAcknowledged: (item: Item) => boolean = (item) => item.acknowledged,
+    count: number = this.#items.length,
+  ): Settlement {
+    const findings = new Findings()
+    const there = new Presence(picture)
+    const model = this.#base.clone()
+    const items = this.#items.slice(0, count)
+    let lost: Item | undefined
+    let survivors = 0
+    let acknowledged = 0
+    const idle: Item[] = []
+    for (const item of items) {
+      if (isAcknowledged(item)) acknowledged++
+      const fate = there.fateOf(item)
+      if (fate === 'survived') {
+        if (lost !== undefined)
+          findings.add('prefix', `${told(item)} is there and ${told(lost)}, issued before it, is not`)
+        model.apply(item.operation, item.outcome)
+        survivors++
+      } else if (fate === 'lost') {
+        lost ??= item
+        if (isAcknowledged(item)) findings.add('acknowledged', `${told(item)} was acknowledged and is gone`)
+      } else if (fate === 'changed nothing' && isAcknowledged(item) && lost !== undefined) idle.push(item)
+    }
+    // An operation that changed nothing may rely on the existing value as on any other acknowledgement.
+    for (const item of idle) {
+      if (!model.wouldChange(item.operation, item.outcome)) continue
+      findings.add(
+        'acknowledged',
+        `${told(item)} changed nothing and was acknowledged; what it relied on was not durable and is gone`,
+      )
+    }
+    findings.addAll(there.strangers(this.#items))
+    return { findings: findings.list, model, survivors, acknowledged }
+  }
+
+  /** The next run begins, with the surviving operations as its certain start. */
+  fold({ model }: Settlement): void {
+    this.#base = model
+    this.#items = []
+    this.#byName.clear()
+  }
+}
+
+function told({ name, operation, outcome }: Item): string {
+  const dot = outcome?.dot === undefined ? '' : ` (${outcome.dot.slice(16)})`
+  if (operation.kind !== 'write') return `${name} ${operation.kind}${dot}`
+  const parts = operation.parts.map(({ kind, key }) => `${kind} ${key}`).join(', ')
+  return `${name} [${operation.space}: ${parts}; ${operation.durability}]${dot}`
+}
+
+type Fate = 'survived' | 'lost' | 'changed nothing' | 'refused' | 'went with its space' | 'cannot be told'
+
+/** The operations in a recorded state. */
+class Presence {
+  readonly #spaces: ReadonlyMap<string, SpacePicture>
+  /** By reason, of everything that the logs still hold. */
+  readonly #reasons = new Map<string, { readonly dot: string; readonly row: LogRow }>()
+
+  constructor({ spaces }: Picture) {
+    this.#spaces = new Map(spaces.map((space) => [`${space.name}#${space.generation}`, space]))
+    for (const { logs } of spaces) {
+      for (const [origin, log] of logs) {
+        for (const [seq, row] of log) this.#remember(origin, seq, row)
+      }
+    }
+  }
+
+  #remember(origin: OriginId, seq: number, row: LogRow): void {
+    try {
+      const { reason } = decodeDelta(origin, seq, row.body)
+      if (reason !== undefined) this.#reasons.set(reason, { dot: `${origin}-${seq.toString(36)}`, row })
+    } catch {
+      // The rebuild tells of it.
+    }
+  }
+
+  fateOf({ name, operation, outcome }: Item): Fate {
+    if (operation.kind === 'prune') return 'cannot be told'
+    if (outcome === undefined) {
+      if (operation.kind === 'write') return this.#reasons.has(name) ? 'survived' : 'lost'
+      // It was the last operation. So if the space is deleted and has no successor, that was its effect.
+      const last = [...this.#spaces.values()].filter((space) => space.name === operation.space).at(-1)
+      return last?.deleted === true ? 'survived' : 'lost'
+    }
+    const { dot, generation, error } = outcome
+    if (error !== undefined) return 'refused'
+    const space = this.#spaces.get(`${operation.space}#${generation}`)
+    if (operation.kind === 'delete-space') return space?.deleted === true ? 'survived' : 'lost'
+    if (dot === undefined) return 'changed nothing'
+    if (space === undefined) return 'lost'
+    if (space.deleted) return 'went with its space'
+    const [origin = '', seq = ''] = dot.split('-')
+    return (space.writers.get(origin as OriginId)?.seq ?? 0) >= Number.parseInt(seq, 36) ? 'survived' : 'lost'
+  }
+
+  /** Dots with another operation than before, and writes that nobody made. */
+  strangers(items: readonly Item[]): readonly Finding[] {
+    const findings = new Findings()
+    for (const { name, outcome } of items) {
+      const found = this.#reasons.get(name)
+      if (outcome === undefined || found === undefined) continue
+      if (outcome.error !== undefined)
+        findings.add('phantom', `${name} was refused with ${outcome.error} and is in the log`)
+      else if (outcome.dot !== found.dot)
+        findings.add('dot', `${name} was given ${outcome.dot ?? 'no dot'} and stands in the log as ${found.dot}`)
+    }
+    return findings.list
+  }
+}

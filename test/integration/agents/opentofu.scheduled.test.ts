@@ -1,0 +1,143 @@
+/** Agents with a module of OpenTofu: the real program makes things that it has built in. */
+import { spawnSync } from 'node:child_process'
+import { existsSync } from 'node:fs'
+import { mkdir, readFile, writeFile } from 'node:fs/promises'
+import { test } from 'vitest'
+import type { Found, System } from '../../../packages/world/index.ts'
+import { fieldsIn } from '../../../src/tasks/drift/known.ts'
+import { conditions, openFleet } from '../../support/controller.test-kit.ts'
+import { temporary } from '../../support/service/http/server.test-kit.ts'
+
+const isHere = spawnSync('tofu', ['version']).status === 0
+const soon = { timeout: 60_000, interval: 100 }
+
+const module = `
+variable "agent" {}
+variable "image" { default = "one" }
+resource "terraform_data" "machine" {
+  input            = "\${var.agent}.example"
+  triggers_replace = var.image
+}
+output "address" { value = terraform_data.machine.output }
+output "id" { value = terraform_data.machine.id }
+`
+
+function programs(): System & { readonly running: Map<string, Found> } {
+  const running = new Map<string, Found>()
+  const put = async (id: string, fields: Found['fields']): Promise<Found> => {
+    const found = { id, of: id, fields: { ...running.get(id)?.fields, ...fields } }
+    running.set(id, found)
+    return found
+  }
+  return {
+    running,
+    findAfterMs: 0,
+    async *list() {
+      yield* running.values()
+    },
+    create: put,
+    update: ({ id }, fields) => put(id, fields),
+    remove: async ({ id }) => running.delete(id),
+  }
+}
+
+test.skipIf(!isHere)(
+  'an agent starts with the outputs of its module, and a person is asked before its machine is replaced',
+  async ({ expect }) => {
+    await using folder = await temporary()
+    await mkdir(folder.path('place'))
+    await writeFile(folder.path('place/main.tf'), module)
+    await writeFile(folder.path('tofu'), 'x'.repeat(32))
+    await using fleet = await openFleet()
+    const { space } = fleet
+    const runtime = programs()
+    const modules = { place: folder.path('place') }
+    const settings = {
+      repair: 'now',
+      secrets: folder.dir,
+      systems: { opentofu: { modules, passphrase: { secret: 'tofu' } } },
+    }
+    await fleet.start('a', { runtime }, settings, { folder: folder.path('work') })
+    const env = { ADDRESS: { secret: '{agent}.place.address' }, ID: { secret: '{agent}.place.id' } }
+    const plan = (outside: Found['fields']): unknown =>
+      space.record('want/plan/free').replace({ plan: 'free', runtime: { command: ['agent'], env }, outside })
+    plan({ place: {} })
+    space.record('want/agent/ada').set({ agent: 'ada', tenant: 'acme', plan: 'free' })
+    await expect.poll(() => conditions(space, 'ada')['Running']?.says, soon).toBe('place is being made')
+    await expect.poll(() => conditions(space, 'ada')['Ready']?.is, soon).toBe('yes')
+    const mark = (): unknown => fieldsIn(runtime.running.get('ada')?.fields['env'])['SKEIN_OUTSIDE']
+    const first = mark()
+    expect(first).toMatch(/^\w{16}$/)
+
+    plan({ place: { image: 'two' } })
+    await expect.poll(() => conditions(space, 'ada')['Ready']?.reason, soon).toBe('asks')
+    expect(conditions(space, 'ada')['Ready']?.says).toBe('This replaces the machine of ada. All data on it is lost')
+    const { tasks } = await space.tasks.list({ state: 'asking' })
+    expect(tasks.map(({ question }) => question?.options)).toEqual([['repair', 'leave']])
+    await space.tasks.answer(tasks[0]?.id ?? '', 'repair')
+    await expect.poll(() => conditions(space, 'ada')['Ready']?.is, soon).toBe('yes')
+    // The program starts again with the new outputs.
+    await expect.poll(mark, soon).not.toBe(first)
+    await space.tasks.add('skein:outside-place:look/again', { input: { id: 'ada', request: 'again' } })
+    await expect
+      .poll(async () => (await space.tasks.get('skein:outside-place:look/again'))?.result, soon)
+      .toMatchObject({ drift: {} })
+
+    space.record('want/agent/ada').set({ deleting: { at: 0, by: 'ann' } })
+    await expect.poll(() => space.record('want/agent/ada').get().exists, soon).toBe(false)
+    expect(space.record('outside/place/ada').get().exists).toBe(false)
+  },
+)
+
+test.skipIf(!isHere)('an agent starts while the module of another one takes long', async ({ expect }) => {
+  await using folder = await temporary()
+  await mkdir(folder.path('slow'))
+  const slow = `variable "agent" {}
+resource "terraform_data" "machine" {
+  provisioner "local-exec" { command = "touch ${folder.path('begun')}; sleep 100" }
+}`
+  await writeFile(folder.path('slow/main.tf'), slow)
+  await writeFile(folder.path('tofu'), 'x'.repeat(32))
+  await using fleet = await openFleet()
+  const { space } = fleet
+  const opentofu = { modules: { slow: folder.path('slow') }, passphrase: { secret: 'tofu' } }
+  const settings = { repair: 'now', secrets: folder.dir, limits: { atOnce: 1 }, systems: { opentofu } }
+  await fleet.start('a', { runtime: programs() }, settings, { folder: folder.path('work') })
+  space.record('want/plan/free').replace({ plan: 'free', runtime: { command: ['agent'] } })
+  space.record('want/agent/ada').set({ agent: 'ada', tenant: 'acme', plan: 'free', outside: { slow: {} } })
+  await expect.poll(() => existsSync(folder.path('begun')), soon).toBe(true)
+  space.record('want/agent/ben').set({ agent: 'ben', tenant: 'acme', plan: 'free' })
+  await expect.poll(() => conditions(space, 'ben')['Ready']?.is, soon).toBe('yes')
+})
+
+test.skipIf(!isHere)(
+  'an agent that is deleted while another host makes its machine leaves none behind',
+  async ({ expect }) => {
+    await using folder = await temporary()
+    await mkdir(folder.path('slow'))
+    const slow = `variable "agent" {}
+resource "terraform_data" "machine" {
+  provisioner "local-exec" { command = "echo made >> ${folder.path('log')}; sleep 4" }
+  provisioner "local-exec" {
+    when    = destroy
+    command = "echo destroyed >> ${folder.path('log')}"
+  }
+}`
+    await writeFile(folder.path('slow/main.tf'), slow)
+    await writeFile(folder.path('log'), '')
+    await writeFile(folder.path('tofu'), 'x'.repeat(32))
+    await using fleet = await openFleet()
+    const { space } = fleet
+    const opentofu = { modules: { slow: folder.path('slow') }, passphrase: { secret: 'tofu' } }
+    const settings = { repair: 'now', secrets: folder.dir, limits: { atOnce: 1 }, systems: { opentofu } }
+    for (const host of ['a', 'b'])
+      await fleet.start(host, { runtime: programs() }, settings, { folder: folder.path(host) })
+    space.record('want/plan/free').replace({ plan: 'free', runtime: { command: ['agent'] } })
+    space.record('want/agent/ada').set({ agent: 'ada', tenant: 'acme', plan: 'free', outside: { slow: {} } })
+    const log = (): Promise<string> => readFile(folder.path('log'), 'utf8')
+    await expect.poll(log, soon).toBe('made\n')
+    space.record('want/agent/ada').set({ deleting: { at: 0, by: 'ann' } })
+    await expect.poll(() => space.record('want/agent/ada').get().exists, { timeout: 60_000 }).toBe(false)
+    expect(await log()).toBe('made\ndestroyed\n')
+  },
+)

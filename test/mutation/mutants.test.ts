@@ -1,0 +1,12 @@
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { faults } from './faults.ts'
+
+const root = join(import.meta.dirname, '../..')
+
+test('every planted fault still matches exactly one place in the source', () => {
+  const astray = faults.filter(({ file, find }) => readFileSync(join(root, file), 'utf8').split(find).length !== 2)
+  expect(astray.map(({ name }) => name)).toEqual([])
+  expect(new Set(faults.map(({ name }) => name)).size).toBe(faults.length)
+})

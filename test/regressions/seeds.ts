@@ -1,0 +1,33 @@
+/** The list of runs that once failed. Each line of seeds.txt is `SUITE OPTIONS # cause`. */
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+
+export const seedsFile: string = join(import.meta.dirname, 'seeds.txt')
+
+export interface Regression {
+  /** The arguments of `npm run test:suite` that repeat the run. */
+  readonly run: string
+  readonly cause: string
+}
+
+export function readRegressions(): Regression[] {
+  const lines = readFileSync(seedsFile, 'utf8').split('\n')
+  return lines
+    .filter((line) => line !== '' && !line.startsWith('#'))
+    .map((line) => {
+      const [run = '', cause = ''] = line.split(' # ')
+      return { run, cause }
+    })
+}
+
+/** Returns the shortest runs that repeat a failure: single simulation seeds, single test files, or else the whole run. */
+export function failedRuns(suite: string, options: string, output: string): string[] {
+  const matches = (pattern: RegExp): string[] => [
+    ...new Set(Array.from(output.matchAll(pattern), ([, text = '']) => text)),
+  ]
+  const flags = options.replaceAll(/ ?--(?:seeds|from) \d+/g, '')
+  const runs = []
+  if (suite === 'simulation') runs.push(...matches(/^seed (\d+) failed /gm).map((seed) => `--seed ${seed}${flags}`))
+  if (suite === 'properties') runs.push(...matches(/^failed: (\S+)$/gm).map((path) => `${options} ${path}`))
+  return (runs.length === 0 ? [options] : runs).map((run) => `${suite} ${run}`)
+}

@@ -1,0 +1,204 @@
+/** Checks the source tree against the layer table, and verifies with injected faults that each rule can fail. */
+
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { describe, expect, test } from 'vitest'
+
+import { packageDirectories, read, root, tracked } from '../files.ts'
+import { layers } from './layers.ts'
+import {
+  duplicateExportNames,
+  formatViolations,
+  isLayered,
+  layerViolations,
+  parseSourceTree,
+  productViolations,
+  purityViolations,
+  type SourceTree,
+} from './rules.ts'
+
+const rules = [
+  ['imports respect the layers', layerViolations],
+  ['src does not refer to products', productViolations],
+  ['pure layers use neither import() nor an alias of Math', purityViolations],
+] as const
+
+describe('the source tree', () => {
+  const tree = parseSourceTree(
+    tracked.filter((path) => isLayered(path) && path.endsWith('.ts')).map((path) => [path, read(path)]),
+  )
+
+  test('the layer table lists every directory of src, in dependency order', () => {
+    const directories = layers.flatMap(({ path }) => /^src\/([\w-]+)\//.exec(path)?.[1] ?? [])
+    const order = directories.filter((directory, index) => directory !== directories[index - 1])
+    expect(order.join(' ')).toBe(
+      'base crdt wire gossip replica anti-entropy tasks conflicts store transport node service',
+    )
+    expect(layers.filter(({ path }) => !existsSync(join(root, path)))).toEqual([])
+    const existing = new Set(tracked.flatMap((path) => /^src\/([\w-]+)\//.exec(path)?.[1] ?? []))
+    expect([...existing].sort()).toEqual(order.toSorted())
+  })
+
+  test.each(rules)('%s', (_, rule) => {
+    expect(formatViolations(rule(tree))).toBe('')
+  })
+
+  test('exported names are unique, with few exceptions', () => {
+    const duplicates = duplicateExportNames(tree)
+    expect(duplicates.length, duplicates.join(', ')).toBeLessThanOrEqual(12)
+  })
+
+  // The README of a published package addresses its users, and a nested layer is described in its parent's README.
+  const isNested = (path: string): boolean => layers.some((layer) => layer.path !== path && path.startsWith(layer.path))
+  test.each(layers.filter(({ path }) => path.endsWith('/') && !packageDirectories.includes(path) && !isNested(path)))(
+    'the README.md of $path begins with its purpose from test/repo/architecture/layers.ts',
+    ({ path, purpose }) => {
+      expect(read(`${path}README.md`).split('\n\n')[1]).toBe(purpose)
+    },
+  )
+})
+
+describe('injected faults', () => {
+  const clean: readonly (readonly [string, string])[] = [
+    ['src/base/bytes.ts', `export const size = 1\n`],
+    ['src/crdt/dot.ts', `import { size } from '../base/bytes.ts'\nexport const dot = size\n`],
+    [
+      'src/crdt/types/text.ts',
+      `import { inflateSync } from 'node:zlib'\nimport * as Y from 'yjs'\nexport { inflateSync, Y }\n`,
+    ],
+    ['src/replica/space.ts', `import { dot } from '../crdt/dot.ts'\nexport const space = dot\n`],
+    ['src/store/store.ts', `export interface Store { read(): Promise<Uint8Array> }\n`],
+    ['src/store/level.ts', `import { Level } from 'level'\nimport 'node:fs'\nexport const level = Level\n`],
+    ['src/node/machine/machine.ts', `import { space } from '../../replica/space.ts'\nexport const machine = space\n`],
+    [
+      'src/node/node.ts',
+      `import type { Store } from '../store/store.ts'\nimport { machine } from './machine/machine.ts'\nexport const run = async (store: Store) => [machine, await store.read(), Date.now()]\n`,
+    ],
+    ['src/node/open/open.ts', `import '../node.ts'\nimport '../../store/level.ts'\n`],
+    ['src/index.ts', `export * from './node/open/open.ts'\n`],
+    ['packages/cli/main.ts', `import '../../src/index.ts'\nimport '../../src/crdt/types/text.ts'\n`],
+    [
+      'src/crdt/dot.test.ts',
+      `import { test } from 'vitest'\nimport './dot.ts'\ntest('later', async () => { await 1 })\n`,
+    ],
+  ]
+
+  /** Returns the clean tree with one file added or replaced. */
+  const inject = (path: string, text: string): SourceTree => parseSourceTree([...clean, [path, text]])
+  const check = (tree: SourceTree): string => formatViolations(rules.flatMap(([, rule]) => rule(tree)))
+
+  test('the clean tree has no violations', () => {
+    expect(check(parseSourceTree(clean))).toBe('')
+  })
+
+  const layerFaults: readonly [title: string, path: string, text: string, expected: string][] = [
+    [
+      'an upward import',
+      'src/crdt/dot.ts',
+      `import '../replica/space.ts'`,
+      'src/crdt/dot.ts:1 [layers] imports src/replica/space.ts',
+    ],
+    [
+      'an upward import of a type',
+      'src/crdt/dot.ts',
+      `\nimport type { A } from '../replica/space.ts'`,
+      'src/crdt/dot.ts:2 [layers]',
+    ],
+    [
+      'an upward import() type',
+      'src/crdt/dot.ts',
+      `type A = import('../replica/space.ts').A`,
+      'src/crdt/dot.ts:1 [layers]',
+    ],
+    ['an upward re-export', 'src/crdt/dot.ts', `export * from '../replica/space.ts'`, 'src/crdt/dot.ts:1 [layers]'],
+    [
+      'an upward named re-export',
+      'src/crdt/dot.ts',
+      `export { a } from '../replica/space.ts'`,
+      'src/crdt/dot.ts:1 [layers]',
+    ],
+    [
+      'an upward dynamic import',
+      'src/store/level.ts',
+      `await import('../service/service.ts')`,
+      'src/store/level.ts:1 [layers]',
+    ],
+    [
+      'an upward worker URL',
+      'src/store/level.ts',
+      `new URL('../service/service.ts', import.meta.url)`,
+      'src/store/level.ts:1 [layers]',
+    ],
+    ['an upward require', 'src/store/level.ts', `require('../service/service.ts')`, 'src/store/level.ts:1 [layers]'],
+    [
+      'a run-time import that the layer does not list',
+      'src/gossip/swim.ts',
+      `import '../crdt/types/text.ts'`,
+      'src/gossip/swim.ts:1 [layers]',
+    ],
+    [
+      'a run-time import of a type-only layer',
+      'src/node/node.ts',
+      `import '../store/level.ts'`,
+      'src/node/node.ts:1 [layers] imports src/store/level.ts',
+    ],
+    [
+      'a nested layer that imports its parent',
+      'src/node/machine/machine.ts',
+      `import '../node.ts'`,
+      'src/node/machine/machine.ts:1 [layers]',
+    ],
+    [
+      'a built-in module in a pure layer',
+      'src/crdt/dot.ts',
+      `import 'node:fs'`,
+      'src/crdt/dot.ts:1 [layers] imports node:fs',
+    ],
+    [
+      'a built-in module without the node: prefix',
+      'src/crdt/dot.ts',
+      `import 'fs'`,
+      'src/crdt/dot.ts:1 [layers] imports fs',
+    ],
+    [
+      'a package outside the directory that may use it',
+      'src/crdt/dot.ts',
+      `import 'node:zlib'`,
+      'src/crdt/dot.ts:1 [layers] imports node:zlib',
+    ],
+    ['an unlisted package', 'src/node/node.ts', `import 'level'`, 'src/node/node.ts:1 [layers] imports level'],
+    [
+      'an import of test code',
+      'src/node/node.ts',
+      `import '../../test/repo/architecture/layers.ts'`,
+      'src/node/node.ts:1 [layers] imports test/repo/architecture/layers.ts',
+    ],
+    ['an import of a test', 'src/replica/space.ts', `import '../crdt/dot.test.ts'`, 'src/replica/space.ts:1 [layers]'],
+    ['an import of a suite', 'src/store/level.ts', `import './store.suite.ts'`, 'src/store/level.ts:1 [layers]'],
+    ['a directory in no layer', 'src/utils/all.ts', ``, 'src/utils/all.ts:1 [layers] belongs to no layer'],
+    ['a file that cannot be parsed', 'src/crdt/dot.ts', `const = 1`, 'src/crdt/dot.ts:1 [layers] cannot be parsed'],
+  ]
+  test.each(layerFaults)('%s', (_, path, text, expected) => {
+    expect(check(inject(path, text))).toContain(expected)
+  })
+
+  // lint.test.ts covers the impurities that oxlint reports.
+  test.each([`import('./dot.ts')`, `const alias = Math`, `Math[name]()`])('an impurity: %s', (text) => {
+    for (const path of ['src/conflicts/rules/rule.ts', 'src/node/machine/machine.ts']) {
+      expect(check(inject(path, text))).toContain(`${path}:1 [purity]`)
+    }
+    expect(check(inject('src/node/node.ts', text))).toBe('')
+  })
+
+  test('a reference to a product in src', () => {
+    const text = `\n// See packages/memory/layout.ts.`
+    expect(check(inject('src/crdt/dot.ts', text))).toContain('src/crdt/dot.ts:2 [products] mentions packages/memory')
+    expect(check(inject('src/products.ts', text))).toBe('')
+  })
+
+  test('a name that two files export', () => {
+    expect(
+      duplicateExportNames(inject('src/crdt/vector.ts', 'export interface size {}\nexport const unique = 2')),
+    ).toEqual(['size'])
+  })
+})

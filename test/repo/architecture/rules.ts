@@ -1,0 +1,168 @@
+/**
+ * Checks a source tree against the table in layers.ts. The rules take files as text, so that tests can inject faults.
+ * Import cycles, focused tests and most of purity are left to oxlint, and unused files to knip.
+ */
+
+import { isBuiltin } from 'node:module'
+import { posix } from 'node:path'
+import { type ParseResult, parseSync, Visitor } from 'oxc-parser'
+
+import { findImports, type Import } from './imports.ts'
+import { type AllowedPackage, type Layer, layers, testSuffixes } from './layers.ts'
+
+const layerTable = 'test/repo/architecture/layers.ts'
+
+export interface Violation {
+  readonly file: string
+  readonly line: number
+  readonly rule: string
+  readonly message: string
+}
+
+export interface SourceFile {
+  /** Relative to the repository root, with forward slashes. */
+  readonly path: string
+  readonly text: string
+  readonly syntax: ParseResult
+  readonly imports: readonly Import[]
+}
+
+export type SourceTree = readonly SourceFile[]
+
+/** Parses the given files. If a path occurs twice, the later text wins. */
+export function parseSourceTree(texts: Iterable<readonly [path: string, text: string]>): SourceTree {
+  return [...new Map(texts)].map(([path, text]) => {
+    const syntax = parseSync(path, text)
+    return { path, text, syntax, imports: findImports(syntax) }
+  })
+}
+
+export function formatViolations(violations: readonly Violation[]): string {
+  return violations.map(({ file, line, rule, message }) => `${file}:${line} [${rule}] ${message}`).join('\n')
+}
+
+/** Whether the path is in a directory that is published, and therefore divided into layers. */
+export function isLayered(path: string): boolean {
+  return /^(?:src|packages|examples\/demo)\//.test(path)
+}
+
+export function isTestCode(path: string): boolean {
+  return testSuffixes.some((suffix) => path.endsWith(suffix))
+}
+
+/** Returns the layer with the longest path that matches the file. */
+export function findLayer(file: string): Layer | undefined {
+  // A product's product.ts is its entry in the registry, and belongs to the registry's layer.
+  const effective = /^packages\/[\w-]+\/product\.ts$/.test(file) ? 'src/products.ts' : file
+  const matching = layers.filter(({ path }) => (path.endsWith('/') ? effective.startsWith(path) : effective === path))
+  return matching.sort((a, b) => b.path.length - a.path.length)[0]
+}
+
+/** Reports imports of higher layers, of packages that the layer does not list, and of test code. */
+export function layerViolations(tree: SourceTree): Violation[] {
+  return tree.flatMap((file) => {
+    const violation = (offset: number, message: string): Violation => violationAt(file, offset, 'layers', message)
+    const layer = findLayer(file.path)
+    if (layer === undefined) return [violation(0, `belongs to no layer: add its directory to ${layerTable}`)]
+    return [
+      ...file.syntax.errors.map((error) =>
+        violation(error.labels[0]?.start ?? 0, `cannot be parsed: ${error.message}`),
+      ),
+      ...file.imports.flatMap((imported) => {
+        const check = imported.specifier.startsWith('.') ? checkFileImport : checkPackageImport
+        const message = check(file, layer, imported)
+        return message === undefined ? [] : [violation(imported.offset, message)]
+      }),
+    ]
+  })
+}
+
+function checkFileImport(file: SourceFile, layer: Layer, { specifier, typeOnly }: Import): string | undefined {
+  const target = posix.join(posix.dirname(file.path), specifier)
+  const isTestSupport = /^test\/.*(?<!\.test)\.ts$/.test(target)
+  if (isTestCode(file.path) && isTestSupport) return undefined
+  if (!isLayered(target)) return `imports ${target}: published code must not depend on unpublished files`
+  if (target.endsWith('.test.ts')) return `imports ${target}: test files must not be imported`
+  if (isTestCode(target) && !isTestCode(file.path) && !layer.path.startsWith('packages/testing/')) {
+    return `imports ${target}: only tests and packages/testing may import test code`
+  }
+
+  const targetLayer = findLayer(target)
+  if (targetLayer === undefined || targetLayer === layer) return undefined
+  if (layer.registry === true || file.path.endsWith('.test.ts')) return undefined
+  if (layers.indexOf(targetLayer) > layers.indexOf(layer)) {
+    return `imports ${target}: ${layer.path} must not import the higher layer ${targetLayer.path} (${layerTable})`
+  }
+
+  if (typeOnly) return undefined
+  if (layer.typeOnlyImports?.includes(targetLayer.path) === true) {
+    return `imports ${target}: ${layer.path} may import only types from ${targetLayer.path} (${layerTable})`
+  }
+  if (layer.runtimeImports?.every((path) => path !== targetLayer.path && path !== target) === true) {
+    return `imports ${target}: at run time, ${layer.path} may import only ${layer.runtimeImports.join(', ')} (${layerTable})`
+  }
+  return undefined
+}
+
+function checkPackageImport(file: SourceFile, layer: Layer, { specifier }: Import): string | undefined {
+  if (isTestCode(file.path) || layer.packages?.some((allowed) => permits(allowed, file.path, specifier)))
+    return undefined
+  if (isBuiltin(specifier)) {
+    return layer.pure
+      ? `imports ${specifier}: the pure layer ${layer.path} must not use this built-in module`
+      : undefined
+  }
+  return `imports ${specifier}: the package must be listed for ${layer.path} in ${layerTable}`
+}
+
+function permits({ name, under }: AllowedPackage, path: string, specifier: string): boolean {
+  const matches = name.endsWith('/*') ? specifier.startsWith(name.slice(0, -1)) : specifier === name
+  return matches && (under === undefined || path.startsWith(under))
+}
+
+/** Reports any mention of `packages/` in `src`, even in a comment, except in the product registry and the entry point. */
+export function productViolations(tree: SourceTree): Violation[] {
+  const core = tree.filter(({ path }) => /^src\/(?!(?:products|index)\.ts$)/.test(path) && !isTestCode(path))
+  return core.flatMap((file) =>
+    [...file.text.matchAll(/\bpackages\/[\w-]+/g)].map((match) =>
+      violationAt(file, match.index, 'products', `mentions ${match[0]}: only src/products.ts may refer to a product`),
+    ),
+  )
+}
+
+/** Reports the two impurities that oxlint has no rule for: `import()`, and indirect access to `Math.random`. */
+export function purityViolations(tree: SourceTree): Violation[] {
+  const violations: Violation[] = []
+  for (const file of tree.filter(({ path }) => !isTestCode(path) && findLayer(path)?.pure === true)) {
+    const report = (offset: number, message: string): void => {
+      violations.push(violationAt(file, offset, 'purity', message))
+    }
+    const directAccesses = new Set<object>()
+    new Visitor({
+      ImportExpression: (node) => report(node.start, 'import() is asynchronous: pure layers must use static imports'),
+      MemberExpression(node) {
+        if (!node.computed) directAccesses.add(node.object)
+      },
+      Identifier(node) {
+        if (node.name !== 'Math' || directAccesses.has(node)) return
+        report(node.start, 'Math must be used as Math.<name> in pure layers, so that oxlint can detect Math.random')
+      },
+    }).visit(file.syntax.program)
+  }
+  return violations
+}
+
+/** Returns the names that more than one file exports. */
+export function duplicateExportNames(tree: SourceTree): string[] {
+  const files = new Map<string, Set<string>>()
+  for (const { path, text } of tree) {
+    if (!/^(?:src|packages)\//.test(path) || isTestCode(path)) continue
+    const declarations = /^export (?:async |abstract )?(?:interface|type|class|const|let|function\*?) (\w+)/gm
+    for (const [, name = ''] of text.matchAll(declarations)) files.set(name, (files.get(name) ?? new Set()).add(path))
+  }
+  return [...files].flatMap(([name, { size }]) => (size > 1 ? [name] : []))
+}
+
+function violationAt({ path, text }: SourceFile, offset: number, rule: string, message: string): Violation {
+  return { file: path, line: text.slice(0, offset).split('\n').length, rule, message }
+}

@@ -1,0 +1,572 @@
+/**
+ * The documents must match the code: each rule has a test, generated tables are up to date, code examples run, and
+ * links lead somewhere.
+ *
+ * npm run docs writes the generated tables anew.
+ */
+import { spawn, spawnSync } from 'node:child_process'
+import { mkdir, mkdtemp, readFile, readdir, rm, stat, symlink, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { dirname, join, relative } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { describe, expect, test } from 'vitest'
+import { agentSchema, planSchema } from '../../packages/agents/agent.ts'
+import { errorTable } from '../../src/base/errors.ts'
+import { s3Server } from '../../bench/tasks/effects/servers.ts'
+import { daemon, skein } from '../support/cli/cli.test-kit.ts'
+import { connect } from '../../packages/client/index.ts'
+import { commonOptions, nodeOptions, usageOf, type Options } from '../../packages/cli/command.ts'
+import { commands } from '../../packages/cli/commands/all-commands.ts'
+import { commandIn, parse } from '../../packages/cli/parse.ts'
+import { types } from '../../src/crdt/types/all-types.ts'
+import { ruleKinds } from '../../src/conflicts/rules/all-rules.ts'
+import { variableOf, flagOf, settingNames, settings, type Setting } from '../../packages/cli/config.ts'
+import { buckets, metricPrefix, metricTable, type MetricFacts } from '../../packages/cli/observe/metrics.ts'
+import { statusOf } from '../../src/service/problem.ts'
+import { toolSets } from '../../src/service/mcp/server.ts'
+import { openForm } from '../../src/node/open/open.ts'
+import { rules } from '../simulation/rules.ts'
+import { startBucketServer } from '../support/bucket.test-kit.ts'
+import { playSession, wordsOf } from './docs-session.ts'
+import { routeRows, streamRows } from '../../scripts/docs/operations-reference.ts'
+import { worldSections } from '../../scripts/docs/worker-reference.ts'
+import { renderLayerDiagram } from '../../scripts/docs/layer-diagram.ts'
+import { layers } from './architecture/layers.ts'
+import { isFullSize, sample } from '../support/random-runs.ts'
+
+const root = join(import.meta.dirname, '../..')
+const regenerate = 'npm run docs'
+
+function read(path: string): Promise<string> {
+  return readFile(join(root, path), 'utf8')
+}
+
+async function layerDiagram(): Promise<string> {
+  return renderLayerDiagram(root, [...(await filesUnder('src', '.ts')), ...(await filesUnder('packages', '.ts'))])
+}
+
+async function filesUnder(folder: string, ending: string): Promise<string[]> {
+  const found = await readdir(join(root, folder), { recursive: true, withFileTypes: true })
+  return found
+    .filter((entry) => entry.isFile() && entry.name.endsWith(ending))
+    .map((entry) => relative(root, join(entry.parentPath, entry.name)).replaceAll('\\', '/'))
+}
+
+const pages = ['README.md', 'CHANGELOG.md', 'CONTRIBUTING.md', 'SECURITY.md', ...(await filesUnder('docs', '.md'))]
+const withCode = await Promise.all(pages.map(async (path) => ((await read(path)).includes('\n```ts\n') ? [path] : [])))
+const pagesWithCode = withCode.flat()
+/** Its programs run one by one. Those of `once.md` are played with its terminal sessions. */
+const frameworks = 'docs/reference/frameworks.md'
+
+describe('docs/internals/spec.md', () => {
+  // Put together here, or this file would find itself.
+  const idAtStart = new RegExp(
+    '(?:test|describe|it)[\\w.]*\\([\\s\\S]{0,200}?[\'"`]\\' + '[([A-Z]+\\d+(?:\\.\\d+)?)\\]',
+    'g',
+  )
+  const rows = /^\| ([A-Z]+\d+(?:\.\d+)?) \| .+ \|$/gm
+
+  test('every rule has a test that CI runs, and every test that names a rule names one that is there', async () => {
+    const rules = [...(await read('docs/internals/spec.md')).matchAll(rows)].map(([, id = '']) => id)
+    const tested = new Set<string>()
+    for (const path of [
+      ...(await filesUnder('src', '.ts')),
+      ...(await filesUnder('packages', '.ts')),
+      ...(await filesUnder('test', '.ts')),
+    ]) {
+      if (!/\.(test|laws|suite)\.ts$/.test(path) || path.endsWith('.scheduled.test.ts')) continue
+      for (const [, id = ''] of (await read(path)).matchAll(idAtStart)) tested.add(id)
+    }
+    expect(rules.filter((id, at) => rules.indexOf(id) !== at)).toEqual([])
+    expect(
+      rules.filter((id) => !tested.has(id)),
+      'rules without a test',
+    ).toEqual([])
+    expect(
+      [...tested].filter((id) => !rules.includes(id)),
+      'tests whose rule is not in docs/internals/spec.md',
+    ).toEqual([])
+  })
+})
+
+describe('generated tables', () => {
+  const tables: readonly [path: string, name: string, make: () => Promise<string> | string][] = [
+    ['docs/README.md', 'pages', pageLines],
+    ['docs/reference/errors.md', 'errors', errorRows],
+    ['docs/reference/limits.md', 'limits', limitRows],
+    ['docs/reference/types.md', 'types', typeRows],
+    ['docs/internals/architecture.md', 'layer-diagram', layerDiagram],
+    ['docs/internals/architecture.md', 'layers', layerRows],
+    ['docs/internals/simulation.md', 'rules', ruleRows],
+    ['docs/reference/config.md', 'settings', settingRows],
+    ['docs/reference/conflicts.md', 'conflict-rules', conflictRuleRows],
+    ['docs/reference/cli.md', 'commands', commandRows],
+    ['docs/reference/cli.md', 'options', () => optionRows({ ...nodeOptions, ...commonOptions })],
+    ['docs/reference/metrics.md', 'metrics', metricRows],
+    ['docs/reference/metrics.md', 'buckets', bucketRows],
+    ['docs/reference/http.md', 'statuses', statusRows],
+    ['docs/reference/http.md', 'routes', routeRows],
+    ['docs/reference/stream.md', 'operations', streamRows],
+    ['docs/reference/mcp.md', 'tools', toolRows],
+    ['docs/reference/agent-files.md', 'agent-fields', fieldRows],
+    ['docs/reference/world.md', 'world', () => worldSections(read)],
+  ]
+
+  test.each(tables)('%s is up to date in its %s', async (path, name, make) => {
+    const text = await read(path)
+    const begin = `<!-- generated: ${name} -->\n`
+    const end = `<!-- end of generated: ${name} -->\n`
+    const [from, to] = [text.indexOf(begin) + begin.length, text.indexOf(end)]
+    expect(to, `${path} has the markers ${begin.trim()} and ${end.trim()}`).toBeGreaterThanOrEqual(from)
+    const fresh = text.slice(0, from) + (await make()) + text.slice(to)
+    if (process.env['UPDATE_DOCS'] === '1') await writeFile(join(root, path), fresh)
+    else expect(text, `${path} is stale. Write it anew with: ${regenerate}`).toBe(fresh)
+  })
+
+  /** The order is written by hand, and each line is the title and the first sentence of its page. */
+  async function pageLines(): Promise<string> {
+    const index = await read('docs/README.md')
+    const listed = index.slice(
+      index.indexOf('<!-- generated: pages -->\n') + 26,
+      index.indexOf('<!-- end of generated: pages -->'),
+    )
+    const lines = listed.split('\n').map(async (line) => {
+      const [, start = '', page = ''] = /^( *- )\[.*?\]\((.+?)\)/.exec(line) ?? []
+      if (page === '') return line
+      const [, title = '', text = ''] = /^# (.+)\n\n([\s\S]*?)\n\n/.exec(await read(`docs/${page}`)) ?? []
+      const [sentence = ''] = /^.*?(?:\.(?=\s|$)|:$)/s.exec(text) ?? []
+      const plain = sentence
+        .replaceAll('\n', ' ')
+        .replaceAll(/\[(.+?)\]\(.+?\)/g, '$1')
+        .replace(/:$/, '.')
+      return `${start}[${title}](${page}): ${plain}`
+    })
+    return (await Promise.all(lines)).join('\n')
+  }
+
+  function layerRows(): string {
+    // Single files within a folder of the table are left out.
+    const listed = layers.filter(
+      ({ path }) => !layers.some((other) => other.path !== path && path.startsWith(other.path)),
+    )
+    const rows = listed.map(({ path, purpose }) => {
+      return `| \`${path.replace(/\/$/, '')}\` | ${purpose} |\n`
+    })
+    return `| Folder or file | Contains |\n| --- | --- |\n${rows.join('')}`
+  }
+
+  function errorRows(): string {
+    const rows = Object.entries(errorTable).map(
+      ([code, { meaning, state, retry, action }]) =>
+        `| \`${code}\` | ${meaning} | ${state} | ${retry ? 'yes' : 'no'} | ${action} |\n`,
+    )
+    return `| code | meaning | state | retry | what to do |\n| --- | --- | --- | --- | --- |\n${rows.join('')}`
+  }
+
+  function fieldRows(): string {
+    interface Described {
+      readonly properties?: Readonly<Record<string, Described>>
+      readonly description?: string
+      readonly enum?: readonly string[]
+    }
+    const rows = new Map<string, { readonly about: string; readonly files: string[] }>()
+    const visit = ({ properties = {} }: Described, file: string, prefix: string): void => {
+      for (const [name, one] of Object.entries(properties)) {
+        const { description = '', enum: words = [] } = one
+        const values = words.length === 0 ? '' : ` \`${words.join('`, `')}\``
+        const row = rows.get(prefix + name) ?? { about: `${description}${values}`.replace(/\.$/, ''), files: [] }
+        if (description !== '') rows.set(prefix + name, row)
+        row.files.push(file)
+        visit(one, file, `${prefix}${name}.`)
+      }
+    }
+    visit(agentSchema as unknown as Described, 'agent', '')
+    visit(planSchema as unknown as Described, 'plan', '')
+    const lines = Array.from(rows, ([name, { about, files }]) => `| \`${name}\` | ${files.join(', ')} | ${about} |\n`)
+    return `| field | file of | meaning |\n| --- | --- | --- |\n${lines.join('')}`
+  }
+
+  function toolRows(): string {
+    const rows = Object.entries(toolSets).flatMap(([set, { tools }]) =>
+      tools.map(
+        ({ name, says }, at) => `| ${at === 0 ? `\`${set}\`` : ''} | \`${name}\` | ${says.replace(/\.$/, '')} |\n`,
+      ),
+    )
+    return `| set | tool | its description |\n| --- | --- | --- |\n${rows.join('')}`
+  }
+
+  function statusRows(): string {
+    const byStatus = Object.entries(Object.groupBy(Object.entries(statusOf), ([, status]) => status))
+    const rows = byStatus.map(
+      ([status, codes = []]) => `| ${status} | ${codes.map(([code]) => `\`${code}\``).join(', ')} |\n`,
+    )
+    return `| status | codes |\n| --- | --- |\n${rows.join('')}`
+  }
+
+  /** Name, value and comment are all in the source. */
+  async function limitRows(): Promise<string> {
+    const source = await read('src/base/limits.ts')
+    const table = source.slice(source.indexOf('export const limits'))
+    const rows = [...table.matchAll(/\/\*\*(?:\n +\*)? ([\s\S]*?)\s+\*\/\s+(\w+): ([\d_]+),/g)].map(
+      ([, comment = '', name = '', value = '']) =>
+        `| \`${name}\` | ${Number(value.replaceAll('_', '')).toLocaleString('en')} | ${comment.replaceAll(/\s*\n\s*\*\s*/g, ' ')} |\n`,
+    )
+    expect(rows.length).toBe([...table.matchAll(/^ {2}\w+: /gm)].length)
+    return `| limit | value | what it bounds |\n| --- | --- | --- |\n${rows.join('')}`
+  }
+
+  function ruleRows(): string {
+    const rows = Object.entries(rules).map(([name, what]) => `| ${name} | ${what} |\n`)
+    return `| rule | what holds |\n| --- | --- |\n${rows.join('')}`
+  }
+
+  function conflictRuleRows(): string {
+    const rows = ruleKinds.map(
+      ({ name, says, settings, severity, safe, decides }) =>
+        `| \`${name}\` | ${says} | ${Object.keys(settings)
+          .map((setting) => `\`${setting.replace('?', '')}\``)
+          .join(' ')} | ${severity} | ${safe} | ${decides} |\n`,
+    )
+    return `| rule | finds | settings | severity | safe | decides |\n| --- | --- | --- | --- | --- | --- |\n${rows.join('')}`
+  }
+
+  function optionRows(options: Options): string {
+    const rows = Object.entries(options).map(([name, { takes, help }]) => {
+      const shown = takes === undefined ? `--${name}` : `--${name} ${takes.replaceAll('|', '\\|')}`
+      return `| \`${shown}\` | ${help.replaceAll('|', '\\|')} |\n`
+    })
+    return `| option | does |\n| --- | --- |\n${rows.join('')}`
+  }
+
+  /** `skein COMMAND --help` has the rest. */
+  function commandRows(): string {
+    const rows = commands.map((command) => {
+      const usage = usageOf(command).replace(' [OPTIONS]', '').replaceAll('|', '\\|')
+      return `| \`${usage}\` | ${command.says.replaceAll('|', '\\|')} |\n`
+    })
+    return `| command | does |\n| --- | --- |\n${rows.join('')}`
+  }
+
+  function settingRows(): string {
+    const rows = settingNames.map((name) => {
+      const { reader, fallback, help }: Setting<unknown> = settings[name]
+      const shown = (Array.isArray(fallback) ? fallback.join(',') : fallback) ?? ''
+      const flag = flagOf(name)
+      const cells = [
+        `\`${name}\``,
+        flag === undefined ? '' : `\`--${flag} ${reader.takes.replaceAll('|', '\\|')}\``,
+        `\`${variableOf(name)}\``,
+        shown === '' ? '' : `\`${String(shown)}\``,
+        help,
+      ]
+      return `| ${cells.join(' | ')} |\n`
+    })
+    return `| setting, key in the file | flag | variable | default | what it does |\n| --- | --- | --- | --- | --- |\n${rows.join('')}`
+  }
+
+  function metricRows(): string {
+    const rows = Object.entries<MetricFacts>(metricTable).map(
+      ([name, { kind, labels, help }]) =>
+        `| \`${metricPrefix}${name}\` | ${kind} | ${labels.map((label) => `\`${label}\``).join(' ')} | ${help} |\n`,
+    )
+    return `| metric | kind | labels | what it tells |\n| --- | --- | --- | --- |\n${rows.join('')}`
+  }
+
+  function bucketRows(): string {
+    const rows = Object.entries<MetricFacts>(metricTable).flatMap(([name, { buckets: scale }]) =>
+      scale === undefined ? [] : [`| \`${metricPrefix}${name}\` | ${buckets[scale].join(', ')} |\n`],
+    )
+    return `| histogram | upper bounds in seconds |\n| --- | --- |\n${rows.join('')}`
+  }
+
+  function typeRows(): string {
+    const rows = types.map(({ name, operations, merge, expiring }) => {
+      const calls = Object.entries(operations).map(
+        ([operation, { parameters }]) =>
+          `\`${operation}${parameters.length > 0 ? ` {${parameters.join(', ')}}` : ''}\``,
+      )
+      return `| ${name} | ${calls.join(' · ')} | ${merge} | ${expiring === true ? 'yes' : 'no'} |\n`
+    })
+    return `| type | operations | how concurrent writes merge | may expire |\n| --- | --- | --- | --- |\n${rows.join('')}`
+  }
+})
+
+describe('the documents', () => {
+  test('every type has its section in docs/reference/types.md', async () => {
+    const sections = [...(await read('docs/reference/types.md')).matchAll(/^## (\w+)$/gm)].map(([, name]) => name)
+    expect(types.map(({ name }) => name).filter((name) => !sections.includes(name))).toEqual([])
+  })
+
+  test('links, headings and files that a page names exist', async () => {
+    const dangling: string[] = []
+    for (const path of pages) {
+      const text = await read(path)
+      const named = [...text.matchAll(/`((?:src|test|examples|docs|scripts)\/[\w./-]*\w)`/g)].map(
+        ([, name = '']) => name,
+      )
+      for (const file of named) if (!(await exists(file))) dangling.push(`${path}: ${file}`)
+      for (const { link, target, heading } of linksIn(path, text)) {
+        const isThere = await exists(target)
+        if (!isThere || (heading !== '' && !headingsOf(await read(target)).includes(heading))) {
+          dangling.push(`${path}: ${link}`)
+        }
+      }
+    }
+    expect(dangling).toEqual([])
+  })
+
+  test('docs/README.md, from which the site takes its menu, lists every page', async () => {
+    const listed = linksIn('docs/README.md', await read('docs/README.md')).map(({ target }) => target)
+    const missing = pages.filter(
+      (path) => /^docs\/(?!README|internals\/decisions\/)/.test(path) && !listed.includes(path),
+    )
+    expect(missing).toEqual([])
+  })
+
+  test('the pages of the package link to no page outside of it', async () => {
+    const isPublished = (path: string): boolean => /^docs\/(guide|reference)\//.test(path)
+    const leaving: string[] = []
+    for (const path of pages.filter(isPublished)) {
+      for (const { link, target } of linksIn(path, await read(path))) {
+        if (!isPublished(target)) leaving.push(`${path}: ${link}`)
+      }
+    }
+    expect(leaving).toEqual([])
+  })
+
+  test.each(
+    sample(['docs/guide/start.md', 'docs/guide/once.md', 'docs/guide/data.md', 'docs/guide/agents-as-files.md'], 1),
+  )('the terminal sessions in %s print the output that it shows', async (path) => {
+    const folder = await projectFolder()
+    try {
+      const steps = await playSession(await read(path), folder, async (file, node) => {
+        await writeFile(file, connectedTo(node, await readFile(file, 'utf8')))
+        return (await run(file, folder)).output
+      })
+      expect(steps.length).toBeGreaterThan(2)
+      expect(steps.map(({ command, printed }) => [command, ...printed])).toEqual(
+        steps.map(({ command, shown }) => [command, ...shown]),
+      )
+    } finally {
+      await rm(folder, { recursive: true, force: true, maxRetries: 10, retryDelay: 200 })
+    }
+  })
+
+  test.each(sample(['fleet', 'coding-agents', 'memory', 'trouble'], 1))(
+    'the commands in docs/guide/%s.md end well on one node',
+    async (guide) => {
+      const blocks = [...(await read(`docs/guide/${guide}.md`)).matchAll(/^```(?:sh|bash)\n([\s\S]*?)^```$/gm)]
+      const lines = blocks.flatMap(([, block = '']) => block.replaceAll(/ \\\n/g, ' ').split('\n'))
+      const commands = lines.map(wordsOf).filter(([program, name]) => program === 'skein' && name !== 'up')
+      expect(commands.length).toBeGreaterThan(0)
+      const folder = await projectFolder()
+      try {
+        await using _ = await daemon([], { cwd: folder })
+        for (const [, ...words] of commands) {
+          const { code, err } = await skein(words, { cwd: folder })
+          expect(code, `skein ${words.join(' ')}: ${err}`).toBe(0)
+        }
+      } finally {
+        await rm(folder, { recursive: true, force: true, maxRetries: 10, retryDelay: 200 })
+      }
+    },
+  )
+
+  test('a folder beside the clone gets `skein` by the commands of docs/guide/start.md', async () => {
+    const commands = /^echo .*\nnpm install \.\.\/.*\n/m.exec(await read('docs/guide/start.md'))?.[0] ?? ''
+    const folder = await mkdtemp(join(tmpdir(), 'skein-docs-'))
+    try {
+      await symlink(root, join(folder, 'skein'), 'junction')
+      const project = join(folder, 'project')
+      await mkdir(project)
+      const env = { ...process.env, npm_config_offline: 'true' }
+      const { stderr } = spawnSync('sh', ['-ec', commands], { cwd: project, encoding: 'utf8', env })
+      await writeFile(join(project, 'page.ts'), "import { connect } from 'skein/client'\nconsole.log(typeof connect)")
+      const { output, complaints } = await run('page.ts', project)
+      expect({ stderr, output, complaints }).toEqual({ stderr: '', output: 'function\n', complaints: '' })
+    } finally {
+      await rm(folder, { recursive: true, force: true, maxRetries: 10, retryDelay: 200 })
+    }
+  })
+
+  test('every command that a page shows exists', async () => {
+    const wrong: string[] = []
+    for (const path of pages) {
+      const blocks = [...(await read(path)).matchAll(/^```(?:sh|console)\n([\s\S]*?)^```$/gm)]
+      const lines = blocks.flatMap(([, block = '']) => block.replaceAll(/ \\\n/g, ' ').split(/\n| && /))
+      for (const line of lines) {
+        const [program, ...words] = wordsOf(
+          line.replace(/^(?:\$ )?(?:npx |\S*bin\/(?=skein\.js ))?/, '').replace(/^skein\.js /, 'skein '),
+        )
+        if (program !== 'skein' || words[0] === '--version') continue
+        try {
+          const found = commandIn(words, commands)
+          if (found === undefined) throw new Error('there is no such command')
+          parse(found.command, found.rest)
+        } catch (error) {
+          wrong.push(`${path}: ${line}: ${error instanceof Error ? error.message : String(error)}`)
+        }
+      }
+    }
+    expect(wrong).toEqual([])
+  })
+
+  test('every option of openNode is in the table of docs/reference/library.md', async () => {
+    const known = Object.keys(openForm['properties'] as object)
+    const table = /^\| Option \|[\s\S]*?\n\n/m.exec(await read('docs/reference/library.md'))?.[0] ?? ''
+    const named = [...table.matchAll(/^\| (.*?) \|/gm)].flatMap(([, cell = '']) => cell.match(/\w+/g) ?? [])
+    expect(known).toContain('memory')
+    expect(known.filter((option) => !named.includes(option))).toEqual([])
+  })
+
+  test('the curl lines of docs/reference/http.md are answered', async ({ skip }) => {
+    skip(spawnSync('curl', ['--version']).status !== 0, 'there is no curl here')
+    const blocks = [...(await read('docs/reference/http.md')).matchAll(/^```sh\n([\s\S]*?)^```$/gm)]
+    // A name with dots is a placeholder for a thing that a reader has and this node does not.
+    const commands = blocks.flatMap(([, block = '']) => commandsIn(block)).filter((line) => !line.includes('...'))
+    expect(commands.length).toBeGreaterThan(4)
+    const folder = await mkdtemp(join(tmpdir(), 'skein-curl-'))
+    try {
+      await using node = await daemon(['--dir', join(folder, 'data')])
+      for (const command of commands) {
+        const line = command
+          .replace('curl', "exec curl --silent --fail --noproxy '*'")
+          .replace('localhost:7401', node.ready.http)
+        expect([command, await firstOutput(line)]).toEqual([command, expect.stringMatching(/^(?:\{|: open)/)])
+      }
+      await node.stop()
+    } finally {
+      await rm(folder, { recursive: true, force: true, maxRetries: 10, retryDelay: 200 })
+    }
+  })
+
+  test.runIf(isFullSize)('a reader can try one framework after the other in the same space', async () => {
+    const [common = '', ...sections] = (await read(frameworks)).split(/^## (?=LangGraph|AI SDK|OpenAI|Claude)/m)
+    const programOf = (text: string): string =>
+      [...text.matchAll(/^```(?:ts|js)\n([\s\S]*?)^```$/gm)].map(([, block = '']) => block).join('\n')
+    const script = join(root, 'test/integration/frameworks', 'script.ts')
+    const folder = await projectFolder()
+    try {
+      await using node = await daemon(['--dir', join(folder, 'node')])
+      await using person = await connect({ node: node.ready.http, agent: 'ann' })
+      const { tasks } = person.space('shop')
+      for (const section of sections) {
+        const [framework] = section.split('\n')
+        const models = `import { agentWith, model, query, toolsWith } from '${script}'\n`
+        const scripted = 'const [agent, tools] = [agentWith(refund), toolsWith(refund)]\n'
+        const code = `${models}${programOf(common)}${scripted}${programOf(section)}`
+          // This SDK starts a program that needs an account.
+          .replace("import { query } from '@anthropic-ai/claude-agent-sdk'\n", '')
+        await writeFile(join(folder, 'page.ts'), `${connectedTo(node.ready.http, code)}\nprocess.exit()`)
+        const ended = run('page.ts', folder)
+        while ((await Promise.race([ended, sleep(100)])) === undefined) {
+          for (const { id } of (await tasks.list({ state: 'asking' })).tasks) await tasks.answer(id, 'yes')
+        }
+        const { status, complaints } = await ended
+        expect({ framework, complaints, status }).toEqual({ framework, complaints: '', status: 0 })
+      }
+      const turns = (await tasks.list({ state: 'done' })).tasks.filter(({ id }) => id.startsWith('turn/'))
+      expect(turns).toHaveLength(sections.length - 1)
+    } finally {
+      await rm(folder, { recursive: true, force: true, maxRetries: 10, retryDelay: 200 })
+    }
+  })
+
+  /** All `ts` blocks of a page together are one program, which must run as it would for a reader. */
+  test.for(
+    sample(
+      pagesWithCode.filter((path) => path !== frameworks && path !== 'docs/guide/once.md'),
+      4,
+    ),
+  )('the code in %s runs', async (path, { skip }) => {
+    const text = await read(path)
+    const code = [...text.matchAll(/^```ts\n([\s\S]*?)^```$/gm)].map(([, block = '']) => block).join('\n')
+    const hasBucket = code.includes('{ bucket:')
+    skip(hasBucket && s3Server.missing() !== undefined, s3Server.missing())
+    await using _ = hasBucket ? await startBucketServer() : undefined
+    const folder = await projectFolder()
+    try {
+      await using node = code.includes("'skein/client'") ? await daemon(['--dir', join(folder, 'node')]) : undefined
+      await writeFile(join(folder, 'page.ts'), connectedTo(node?.ready.http, code))
+      const { status, complaints } = await run('page.ts', folder)
+      expect(complaints).toBe('')
+      expect(status).toBe(0)
+    } finally {
+      await rm(folder, { recursive: true, force: true, maxRetries: 10, retryDelay: 200 })
+    }
+  })
+})
+
+function exists(path: string): Promise<boolean> {
+  return stat(join(root, path)).then(
+    () => true,
+    () => false,
+  )
+}
+
+/** Links to files of the repository, and to headings in them. */
+function linksIn(page: string, text: string): { link: string; target: string; heading: string }[] {
+  return [...text.matchAll(/\]\(([^)\s]+)\)/g)]
+    .map(([, link = '']) => link)
+    .filter((link) => !/^[a-z]+:/.test(link))
+    .map((link) => {
+      const [file = '', heading = ''] = link.split('#')
+      return { link, target: file === '' ? page : join(dirname(page), file).replaceAll('\\', '/'), heading }
+    })
+}
+
+/** As GitHub names them in links. */
+function headingsOf(text: string): string[] {
+  return [...text.matchAll(/^#+ (.*)$/gm)].map(([, heading = '']) =>
+    heading
+      .toLowerCase()
+      .replaceAll(/[^\p{L}\p{N}\s_-]/gu, '')
+      .replaceAll(' ', '-'),
+  )
+}
+
+/** A project in which `skein` is installed. */
+async function projectFolder(): Promise<string> {
+  const folder = await mkdtemp(join(tmpdir(), 'skein-docs-'))
+  await mkdir(join(folder, 'node_modules'))
+  await symlink(join(root, 'examples'), join(folder, 'node_modules', 'skein'), 'junction')
+  for (const name of ['ai', 'zod', 'yjs', '@automerge', '@langchain']) {
+    await symlink(join(root, 'node_modules', name), join(folder, 'node_modules', name), 'junction')
+  }
+  await writeFile(join(folder, 'package.json'), '{ "type": "module" }')
+  return folder
+}
+
+/** A reader has a node at the usual address. Here it is at a free port. */
+function connectedTo(node: string | undefined, code: string): string {
+  return code.replaceAll(' connect({', ` connect({ node: '${node}',`)
+}
+
+/** The commands of one `sh` block. An indented line continues the one above. */
+function commandsIn(block: string): string[] {
+  return block.split(/\n(?! )/).filter((line) => line !== '' && !line.startsWith('#'))
+}
+
+/** Reads only the beginning, because a watch never ends by itself. Returns nothing if the command fails. */
+function firstOutput(line: string): Promise<string> {
+  return new Promise((resolve) => {
+    const child = spawn('sh', ['-c', line], { stdio: ['ignore', 'pipe', 'ignore'] })
+    child.stdout.setEncoding('utf8').once('data', (text: string) => {
+      resolve(text)
+      child.kill()
+    })
+    child.on('close', () => resolve(''))
+  })
+}
+
+function run(file: string, cwd: string): Promise<{ status: number | null; output: string; complaints: string }> {
+  return new Promise((resolve, reject) => {
+    const env = { ...process.env, NO_COLOR: '1', NODE_OPTIONS: '' }
+    const child = spawn(process.execPath, [file], { cwd, env, stdio: ['ignore', 'pipe', 'pipe'] })
+    let [output, complaints] = ['', '']
+    child.stdout.setEncoding('utf8').on('data', (text: string) => (output += text))
+    child.stderr.setEncoding('utf8').on('data', (text: string) => (complaints += text))
+    child.on('error', reject)
+    child.on('close', (status) => resolve({ status, output, complaints }))
+  })
+}

@@ -1,0 +1,181 @@
+/** The report of one seed, and the totals of a campaign over many. */
+import { storyOf, type SimOptions } from '../../packages/testing/sim/options.ts'
+import type { Violation } from '../../packages/testing/sim/checker.ts'
+import { rules } from './rules.ts'
+import { shrink } from '../../packages/testing/sim/shrink.ts'
+import { describe, type Story } from '../../packages/testing/sim/story.ts'
+import { allCheckers } from './checkers/all-checkers.ts'
+import { simulatedEffects } from './effects.ts'
+import { program } from './jobs.ts'
+import { tickets, withCopies } from './tickets.ts'
+import { runStory, type RunSettings } from '../../packages/testing/sim/world.ts'
+
+export interface SeedReport {
+  readonly seed: number
+  readonly violation: Violation | undefined
+  readonly counts: Readonly<Record<string, number>>
+  readonly events: number
+  readonly writes: number
+  readonly tookMs: number
+  readonly convergedMs: number
+  readonly trace: number
+}
+
+/** The share of seeds with damaged rows, if damage is requested. */
+export const usualDamage: number = 0.12
+/** Every fiftieth seed runs twice and must behave the same. */
+const twiceEvery = 50
+
+/**
+ * The work of the agents: a mix of all writes, tasks, or tasks that only one side of a cut may do. With `tickets`, nodes also stop in order and go on
+ * under their last origin.
+ */
+export type Work = 'mixed' | 'tasks' | 'exclusive' | 'tickets'
+
+export const settingsFor: Readonly<Record<Work, RunSettings>> = {
+  mixed: { checkers: allCheckers },
+  tasks: { program, checkers: [...allCheckers, simulatedEffects()] },
+  exclusive: { program, checkers: [...allCheckers, simulatedEffects(true)] },
+  tickets: { checkers: [...allCheckers, tickets] },
+}
+
+export function storyFor(work: Work, seed: number, damagedPart: number = 0): Story {
+  const story = storyOf(seed, damagedPart)
+  return work === 'tickets' ? withCopies(story) : story
+}
+
+export function printOptions(options: SimOptions): string {
+  return Object.entries(options)
+    .map(([name, value]) => `  ${name.padEnd(12)} ${JSON.stringify(value)}`)
+    .join('\n')
+}
+
+export function runSeed(
+  seed: number,
+  damagedPart: number = 0,
+  work: Work = 'mixed',
+  isCheckedTwice: boolean = seed % twiceEvery === 0,
+): SeedReport {
+  const story = storyFor(work, seed, damagedPart)
+  const { violations, counts, events, writes, tookMs, convergedMs, trace } = runStory(story, settingsFor[work])
+  let [violation] = violations
+  if (isCheckedTwice && violation === undefined) {
+    const again = runStory(story, settingsFor[work])
+    if (again.trace !== trace) {
+      violation = { rule: 'determinism', what: `the trace was ${trace}, and then ${again.trace}`, at: again.tookMs }
+    }
+  }
+  return { seed, violation, counts: Object.fromEntries(counts), events, writes, tookMs, convergedMs, trace }
+}
+
+export class Totals {
+  seeds: number = 0
+  events: number = 0
+  writes: number = 0
+  virtualMs: number = 0
+  /** The longest time that a fleet took to become equal after healing. */
+  slowestMs: number = 0
+  slowestSeed: number = 0
+  readonly counts: Map<string, number> = new Map()
+  readonly failed: SeedReport[] = []
+
+  add(report: SeedReport): void {
+    this.seeds++
+    this.events += report.events
+    this.writes += report.writes
+    this.virtualMs += report.tookMs
+    if (report.convergedMs > this.slowestMs) {
+      this.slowestMs = report.convergedMs
+      this.slowestSeed = report.seed
+    }
+    for (const [what, count] of Object.entries(report.counts)) {
+      this.counts.set(what, (this.counts.get(what) ?? 0) + count)
+    }
+    if (report.violation !== undefined) this.failed.push(report)
+  }
+
+  get faults(): number {
+    let sum = 0
+    for (const [what, count] of this.counts) if (what.startsWith('fault: ')) sum += count
+    return sum
+  }
+}
+
+export function describeViolation({ rule, what, at }: Violation): string {
+  return `[${rule}] at ${at} ms: ${what}\n  the rule: ${rules[rule as keyof typeof rules]}`
+}
+
+/** The story of a failing seed, shrunk as far as possible, with its complete transcript. */
+export function describeFailure(seed: number, damagedPart: number = 0, work: Work = 'mixed'): string {
+  const story = storyFor(work, seed, damagedPart)
+  const [violation] = runStory(story, settingsFor[work]).violations
+  if (violation === undefined) return `seed ${seed}: no violation`
+  const { story: short, runs } = shrink(story, violation.rule, settingsFor[work])
+  const { transcript, violations } = runStory(short, { ...settingsFor[work], verbose: true })
+  const shown = violations.find(({ rule }) => rule === violation.rule) ?? violation
+  const { actions, options } = short
+  return [
+    `seed ${seed}: ${describeViolation(violation)}`,
+    `  again: npm run test:suite -- simulation --seed ${seed}${damagedPart > 0 ? ' --damage' : ''}${work === 'mixed' ? '' : ` --${work}`}`,
+    '',
+    `the shortest story found in ${runs} runs: ${actions.length} of ${story.actions.length} actions, ${options.nodes} of ${story.options.nodes} nodes`,
+    ...actions.map((action) => `  ${String(action.at).padStart(8)}  ${describe(action)}`),
+    '',
+    'its circumstances:',
+    printOptions(options),
+    '',
+    `its transcript, to: ${describeViolation(shown)}`,
+    ...transcript,
+  ].join('\n')
+}
+
+/**
+ * Events that a full campaign must have seen; all others are only counted. A campaign in which one of them never happened has not
+ * tested it, so it fails and names the event. (These are the "sometimes" assertions of FoundationDB and Antithesis.)
+ */
+export const required: readonly string[] = [
+  'write: made',
+  'write: expired',
+  'write: refused, the disk is full',
+  'delta: received',
+  'waiting room: used',
+  'disk: unsynced batches lost',
+  'disk: full, a write was refused',
+  'disk: a batch outlived its process',
+  'link: cut',
+  'message: lost',
+  'message: doubled',
+  'message: reordered',
+  'message: garbled',
+  'message: into the void',
+  'fault: restore',
+  'fault: clone',
+  'fault: wipe',
+  'fault: crash amid a snapshot',
+  'fault: twin',
+  'fork: found',
+  'fork: settled',
+  'check: acknowledged write',
+  'disk: full, and then it took the batch',
+  'session: deltas, done',
+  'session: adopting, done',
+  'session: adopting, lost',
+  'session: adopting, late',
+  'adoption: a sealed snapshot is folded in',
+  'log: a part of it was pruned',
+  'member: suspect',
+  'member: dead',
+  'member: left',
+  'member: a suspicion was refuted',
+  'fault: down for ever',
+  'fault: dumb for ever',
+  'fault: delete-space',
+  'write: budget_exceeded',
+  'write: claim_held',
+  'write: stale_fence',
+  'check: an agent is present',
+]
+
+export function missingMarks(counts: ReadonlyMap<string, number>): string[] {
+  return required.filter((mark) => (counts.get(mark) ?? 0) === 0)
+}

@@ -1,0 +1,48 @@
+/** Seeds in which faults that are planted in the shipped code show: see `test/mutation/faults/tasks.ts`. */
+import { expect, test } from 'vitest'
+import { allCheckers } from './checkers/all-checkers.ts'
+import { simulatedEffects } from './effects.ts'
+import { runSeed } from './campaign.test-kit.ts'
+import { storyOf } from '../../packages/testing/sim/options.ts'
+import { runStory } from '../../packages/testing/sim/world.ts'
+
+/** A fleet without faults, whose agents only work on effects. */
+function violations(seed: number): readonly string[] {
+  const { options } = storyOf(seed)
+  const none = options.durability.map(() => 0)
+  const calm = { skewMs: none, driftPpm: none, latencyMs: [1, 30], syncMs: [1, 10], ambushes: 0, lost: [] } as const
+  const program = { rules: undefined, custom: { has: () => false, run: () => [] }, write: () => undefined }
+  const story = { options: { ...options, ...calm, restartAll: false }, actions: [] }
+  return runStory(story, { program, checkers: [...allCheckers, simulatedEffects()] }).violations.map(({ what }) => what)
+}
+
+/** Seeds in which two nodes begin at the same moment. */
+const races = [6, 21]
+
+test('[TA3] two nodes that begin at the same moment do not both act, and the disk has each attempt before its call', () => {
+  expect(races.flatMap((seed) => violations(seed))).toEqual([])
+})
+
+test('[TA14] nodes that cannot pay for an exclusive task do not pass it back and forth', () => {
+  const reports = [9, 12].map((seed) => runSeed(seed, 0, 'exclusive', false))
+  expect(reports.map(({ violation }) => violation?.what)).toEqual([undefined, undefined])
+  expect(reports.every(({ counts }) => (counts['effect: money was missing'] ?? 0) > 0)).toBe(true)
+})
+
+test('[TA30] after another arbiter was accepted, no node acts under a claim of the one before', () => {
+  const reports = [3, 7].map((seed) => runSeed(seed, 0, 'exclusive', false))
+  expect(reports.map(({ violation }) => violation?.what)).toEqual([undefined, undefined])
+  expect(reports.every(({ counts }) => counts['effect: the arbiter was replaced'] === 1)).toBe(true)
+})
+
+test('two nodes that start at once over a slow network do not pass the rights of a budget back and forth', () => {
+  expect(runSeed(417, 0, 'tasks', false).violation).toBeUndefined()
+})
+
+test.each([
+  [688, 'tasks', 'a person takes back what one attempt made, and another one that is still at work is not forgotten'],
+  [303, 'exclusive', 'an arbiter that loses a claim soon after its first use is noticed'],
+  [343, 'exclusive', 'a claim that takes longer than a session is granted'],
+] as const)('seed %i of %s: %s', (seed, work, _says) => {
+  expect(runSeed(seed, 0, work, false).violation).toBeUndefined()
+})

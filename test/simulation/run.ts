@@ -1,0 +1,222 @@
+/**
+ * npm run test:suite -- simulation: thousands of whole fleets in virtual time, each from a seed. It exits with 1 after any violation, and
+ * prints its seed, the shortest story that causes it, and the command that repeats it.
+ */
+import { fork } from 'node:child_process'
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { parseArgs } from 'node:util'
+import {
+  Totals,
+  runSeed,
+  describeFailure,
+  describeViolation,
+  settingsFor,
+  storyFor,
+  missingMarks,
+  printOptions,
+  required,
+  usualDamage,
+} from './campaign.test-kit.ts'
+import type { Work } from './campaign.test-kit.ts'
+import { runStory } from '../../packages/testing/sim/world.ts'
+import type { LaneMessage } from './worker-process.ts'
+
+const help = `npm run test:suite -- simulation [options]
+
+  --seeds N     how many (2000)
+  --from N      the first (1)
+  --quick       300 seeds
+  --seed N      one seed, with its whole transcript
+  --shrink N    one seed that fails: the shortest story that still does
+  --tasks       the agents share tasks and do effects, in place of the mix of all writes
+  --exclusive   they do effects that only one side of a cut may do
+  --tickets     nodes stop in order and go on as the same writer, while directories are copied and put back
+  --damage      rows rot too, in some of the seeds
+  --first       ends at the first seed that fails, and looks for no shorter story
+  --workers N   processes side by side (2)
+  --keep DIR    where stories of failures go (skein-sim)
+  --help
+
+Exit code 0: no violation. 1: at least one, or a rare path that never was taken. 2: usage.
+`
+
+/** A smaller campaign may miss a rare situation by chance. */
+const enoughForMarks = 1_000
+/** The most failures that are printed in full. */
+const mostTold = 3
+const seedsAtOnce = 10
+
+interface Settings {
+  readonly seeds: number
+  readonly from: number
+  readonly damagedPart: number
+  readonly work: Work
+  readonly endsAtFirst: boolean
+  readonly workers: number
+  readonly keep: string
+}
+
+function usage(message: string): never {
+  process.stderr.write(`${message}\n\n${help}`)
+  process.exit(2)
+}
+
+async function main(args: readonly string[]): Promise<number> {
+  let values: Partial<Record<string, string | boolean>>
+  try {
+    const text = { type: 'string' } as const
+    const flag = { type: 'boolean' } as const
+    const options = {
+      seeds: text,
+      from: text,
+      seed: text,
+      shrink: text,
+      workers: text,
+      keep: text,
+      quick: flag,
+      damage: flag,
+      tasks: flag,
+      exclusive: flag,
+      tickets: flag,
+      first: flag,
+      help: flag,
+    }
+    ;({ values } = parseArgs({ args: [...args], options }))
+  } catch (error) {
+    usage((error as Error).message)
+  }
+  if (values['help'] === true) {
+    process.stdout.write(help)
+    return 0
+  }
+  const whole = (name: string, otherwise: number): number => {
+    const given = values[name]
+    if (given === undefined) return otherwise
+    if (typeof given !== 'string' || !/^\d{1,9}$/.test(given))
+      usage(`--${name} is a whole number, not ${String(given)}`)
+    return Number(given)
+  }
+  const work = (['exclusive', 'tasks', 'tickets'] as const).find((name) => values[name] === true) ?? 'mixed'
+  const damagedPart = values['damage'] === true ? usualDamage : 0
+  if (values['seed'] !== undefined) return one(whole('seed', 1), damagedPart, work)
+  if (values['shrink'] !== undefined) {
+    process.stdout.write(`${describeFailure(whole('shrink', 1), damagedPart, work)}\n`)
+    return 1
+  }
+  return campaign({
+    seeds: whole('seeds', values['quick'] === true ? 300 : 2000),
+    from: whole('from', 1),
+    damagedPart,
+    work,
+    endsAtFirst: values['first'] === true,
+    workers: Math.max(1, whole('workers', 2)),
+    keep: typeof values['keep'] === 'string' ? values['keep'] : 'skein-sim',
+  })
+}
+
+function one(seed: number, damagedPart: number, work: Work): number {
+  const story = storyFor(work, seed, damagedPart)
+  process.stdout.write(`seed ${seed}\n${printOptions(story.options)}\n\n`)
+  const { transcript, violations, events, trace, tookMs, convergedMs } = runStory(story, {
+    ...settingsFor[work],
+    verbose: true,
+  })
+  process.stdout.write(`${transcript.join('\n')}\n\n`)
+  process.stdout.write(
+    `${events} events in ${tookMs} virtual ms, equal ${convergedMs} ms after healing, trace ${trace}\n`,
+  )
+  for (const violation of violations) process.stdout.write(`${describeViolation(violation)}\n`)
+  if (violations.length === 0) {
+    const again = runSeed(seed, damagedPart, work, true)
+    process.stdout.write(again.violation === undefined ? 'no violation\n' : `${describeViolation(again.violation)}\n`)
+    return again.violation === undefined ? 0 : 1
+  }
+  return 1
+}
+
+async function campaign({ seeds, from, damagedPart, work, endsAtFirst, workers, keep }: Settings): Promise<number> {
+  const startedMs = performance.now()
+  const totals = new Totals()
+  const isLive = process.stdout.isTTY
+  const tell = (): void => {
+    const seconds = (performance.now() - startedMs) / 1000
+    const rate = Math.round((60 * totals.seeds) / seconds)
+    const line = `${totals.seeds} of ${seeds} seeds, ${rate} a minute, ${totals.events} events, ${totals.faults} faults, ${totals.failed.length} failed`
+    process.stdout.write(isLive ? `\r${line}` : `${line}\n`)
+  }
+  const timer = setInterval(tell, isLive ? 500 : 15_000)
+  let next = from
+  const died: string[] = []
+  const lane = (): Promise<void> =>
+    new Promise((resolve) => {
+      const child = fork(join(import.meta.dirname, 'worker-process.ts'))
+      const give = (): void => {
+        const first = next
+        next = Math.min(next + seedsAtOnce, from + seeds)
+        if (first < next) child.send({ first, last: next - 1, damagedPart, work })
+        else child.disconnect()
+      }
+      child.on('message', (message: LaneMessage) => {
+        if (message.kind === 'idle') give()
+        else {
+          totals.add(message.report)
+          const { seed, violation } = message.report
+          if (violation !== undefined)
+            process.stdout.write(`${isLive ? '\n' : ''}seed ${seed} failed [${violation.rule}]\n`)
+          if (violation !== undefined && endsAtFirst) {
+            next = from + seeds
+            child.kill()
+          }
+        }
+      })
+      child.on('exit', (code, signal) => {
+        const isOurs = endsAtFirst && totals.failed.length > 0
+        if (code !== 0 && !isOurs) died.push(`a lane ended with ${code ?? signal}`)
+        resolve()
+      })
+    })
+  await Promise.all(Array.from({ length: Math.min(workers, Math.ceil(seeds / seedsAtOnce)) }, lane))
+  clearInterval(timer)
+  tell()
+  process.stdout.write(`\n${told(totals, (performance.now() - startedMs) / 1000)}\n`)
+  const failed = totals.failed.sort((a, b) => a.seed - b.seed)
+  for (const [rule, reports] of Map.groupBy(failed, ({ violation }) => violation?.rule)) {
+    process.stdout.write(`\n[${rule}] ${reports.map(({ seed }) => seed).join(' ')}\n`)
+    for (const { seed, violation } of reports.slice(0, mostTold)) {
+      if (violation !== undefined) process.stdout.write(`seed ${seed} ${describeViolation(violation)}\n`)
+    }
+  }
+  if (failed.length > 0 && !endsAtFirst) {
+    mkdirSync(keep, { recursive: true })
+    for (const { seed } of failed.slice(0, mostTold)) {
+      const path = join(keep, `seed-${seed}.txt`)
+      writeFileSync(path, `${describeFailure(seed, damagedPart, work)}\n`)
+      process.stdout.write(
+        `\nthe story of seed ${seed} is in ${path}; again: npm run test:suite -- simulation --seed ${seed}${damagedPart > 0 ? ' --damage' : ''}${work === 'mixed' ? '' : ` --${work}`}\n`,
+      )
+    }
+  }
+  for (const what of died) process.stdout.write(`${what}\n`)
+  const missed = seeds >= enoughForMarks && work === 'mixed' ? missingMarks(totals.counts) : []
+  for (const mark of missed) process.stdout.write(`never happened, so it was not tested: ${mark}\n`)
+  const isGood = failed.length === 0 && died.length === 0 && missed.length === 0
+  process.stdout.write(isGood ? 'sim: ok\n' : `sim: ${failed.length} seeds failed\n`)
+  return isGood ? 0 : 1
+}
+
+function told(totals: Totals, seconds: number): string {
+  const hours = (totals.virtualMs / 3_600_000).toFixed(1)
+  const lines = [
+    `${totals.seeds} seeds in ${seconds.toFixed(0)} s: ${totals.events} events, ${totals.writes} writes, ${totals.faults} faults, ${hours} virtual hours`,
+    `the slowest became equal ${totals.slowestMs} ms after healing (seed ${totals.slowestSeed})`,
+    '',
+  ]
+  const width = Math.max(...[...totals.counts.keys()].map((what) => what.length), 0)
+  for (const [what, count] of [...totals.counts].sort(([a], [b]) => (a < b ? -1 : 1))) {
+    lines.push(`  ${what.padEnd(width)} ${String(count).padStart(9)}${required.includes(what) ? '  required' : ''}`)
+  }
+  return lines.join('\n')
+}
+
+process.exitCode = await main(process.argv.slice(2))

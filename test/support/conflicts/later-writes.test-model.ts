@@ -1,0 +1,77 @@
+/**
+ * The promise that a user is given: a decision never hides a write that follows all of its branches, whether that write
+ * came before the decision or is concurrent with it. The check knows every delta and what its writer had seen, and uses
+ * none of the code that makes decisions.
+ */
+import { decodeValue } from '../../../src/base/msgpack.ts'
+import { dotName } from '../../../src/conflicts/dots.ts'
+import type { CellWrite, Delta } from '../../../src/crdt/delta.ts'
+import { covers, type Dot, type OriginId, type ReadonlyVector } from '../../../src/crdt/dot.ts'
+import { hasDot, pathValue } from '../../../src/crdt/merge-cell.ts'
+import type { Space } from '../../../src/replica/space.ts'
+
+export interface KnownWrite {
+  readonly delta: Delta
+  readonly seen: ReadonlyVector
+}
+
+interface StoredDecision {
+  readonly settles: readonly (readonly [OriginId, number])[]
+  readonly branch?: readonly [OriginId, number]
+  readonly operations?: unknown
+}
+
+/** Registers and records. The other types do not order their values by time. */
+const valueTypes: readonly number[] = [1, 2]
+
+function decisionIn({ writes }: Delta): StoredDecision | undefined {
+  const cell = writes.find(({ key, path }) => key.startsWith('\u0000case/') && namesOf(path)[0] === 'd')
+  return cell?.value && (decodeValue(cell.value) as unknown as StoredDecision)
+}
+
+function namesOf(path: string): readonly unknown[] {
+  const value = pathValue(path)
+  return Array.isArray(value) ? value : []
+}
+
+function overlap(a: CellWrite, b: CellWrite): boolean {
+  if (a.key !== b.key || a.type !== b.type) return false
+  const others = namesOf(b.path)
+  return namesOf(a.path).every((name, at) => at >= others.length || name === others[at])
+}
+
+/** Describes each later write that a decision hides on this replica at present. */
+export function hiddenWrites(space: Space, history: readonly KnownWrite[]): string[] {
+  const applied = history.filter(({ delta }) => covers(space.vector, delta))
+  const ofAgents = applied.filter(({ delta }) => !delta.agent.startsWith('policy:') && !decisionIn(delta))
+  return applied.flatMap(({ delta: decided, seen }) => {
+    const decision = decisionIn(decided)
+    const changes = decided.writes.filter(({ key, type }) => !key.startsWith('\u0000') && valueTypes.includes(type))
+    if (decision === undefined || changes.length === 0) return []
+    const branches = decision.settles.map(([origin, seq]): Dot => ({ origin, seq }))
+    const picked = applied.find(
+      ({ delta }) => delta.origin === decision.branch?.[0] && delta.seq === decision.branch[1],
+    )
+    const later = ofAgents.filter(
+      (write) => !hasDot(branches, write.delta) && branches.every((branch) => covers(write.seen, branch)),
+    )
+    const hides = (change: CellWrite, { delta }: KnownWrite): boolean => {
+      const wasSeen = covers(seen, delta)
+      // Operations are ordinary writes by an author who has seen the present state.
+      if (wasSeen && decision.operations !== undefined) return false
+      if (hasDot(change.supersedes, delta)) return true
+      if (!hasDot(space.entry(change.key).cells(change.type).get(change.path), decided)) return false
+      if (delta.clears.some(({ key, type }) => key === change.key && [0, change.type].includes(type))) return true
+      // A documented gap: a field that the loser removed is restored even if it was set and removed again since.
+      const isPicked = picked?.delta.writes.some((write) => overlap(write, change)) !== false
+      const isCellLive = (write: CellWrite): boolean =>
+        hasDot(space.entry(write.key).cells(write.type).get(write.path), delta)
+      const isGap = (write: CellWrite): boolean =>
+        wasSeen && !isPicked && change.supersedes.length === 0 && !isCellLive(write)
+      return delta.writes.some((write) => overlap(write, change) && !isGap(write))
+    }
+    return later
+      .filter((write) => changes.some((change) => hides(change, write)))
+      .map(({ delta }) => `decision ${dotName(decided)} hides the later write ${dotName(delta)}`)
+  })
+}

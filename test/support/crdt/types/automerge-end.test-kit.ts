@@ -1,0 +1,24 @@
+/** Ends Automerge's WebAssembly module for the rest of this process, as it ends where memory runs out. */
+import { setFlagsFromString } from 'node:v8'
+import type * as A from '@automerge/automerge'
+import { automerge } from '../../../../src/crdt/types/document-libraries.ts'
+
+/** 64 KiB each: more than the module begins with, so that it has to ask for more. */
+const mostPages = 64
+
+export function endAutomerge(): void {
+  const { change, init } = automerge()
+  const kept: A.Doc<unknown>[] = []
+  setFlagsFromString(`--wasm-max-mem-pages=${mostPages}`)
+  try {
+    for (;;) {
+      kept.push(
+        change(init<{ list?: null[] }>(), (fields) => {
+          fields.list = Array.from({ length: 10_000 }, () => null)
+        }),
+      )
+    }
+  } catch {
+    // That is it.
+  }
+}

@@ -1,0 +1,242 @@
+/** Several machines side by side. */
+import { prng } from '../../../src/base/prng.ts'
+import type { RowRange } from '../../../src/base/rows.ts'
+import type { CrdtType } from '../../../src/crdt/type.ts'
+import { register } from '../../../src/crdt/types/register.ts'
+import { spaceRange, table } from '../../../src/replica/row-keys.ts'
+import { MapRows } from '../replica/rows.test-kit.ts'
+import { decodePacket, encodePacket } from '../../../src/wire/codec.ts'
+import type { Frame } from '../../../src/wire/frame.ts'
+import { Machine } from '../../../src/node/machine/machine.ts'
+import type { Input, MachineConfig, Output } from '../../../src/node/machine/input-output.ts'
+
+/** Machines that are connected by instant links without losses. */
+export class Bench {
+  readonly machines: Machine[] = []
+  readonly #rows: MapRows[] = []
+  readonly #ends = new Map<string, { at: number; link: number }>()
+  readonly #queue: { at: number; input: Input }[] = []
+  nowMs = 1_800_000_000_000
+  #links = 1
+  #renewed = 0
+  readonly #storing = new Set<number>()
+  readonly #scans = new Map<string, { readonly rows: MapRows; readonly range: RowRange }>()
+  readonly #cut = new Set<number>()
+  /** All outputs, with the index of their machine. */
+  readonly outputs: { at: number; output: Output }[] = []
+  readonly skews: number[] = []
+  /** Nodes that say hello like the first version. */
+  readonly olds: Set<number> = new Set<number>()
+  /** The inputs of suspended nodes, which wait for them. */
+  readonly stopped: Map<number, Input[]> = new Map<number, Input[]>()
+  /** A batch is stored in the next step of time. */
+  isSlow = false
+  /** The node that answers at an address, when that node dials it. */
+  behind: (address: string, from: number) => number = (address) => Number(address.slice(5))
+  readonly #later: { at: number; input: Input }[] = []
+
+  faults(): string[] {
+    return this.outputs.flatMap(({ at, output }) => (output.kind === 'fault' ? [`${at} ${output.code}`] : []))
+  }
+
+  add(more: Partial<MachineConfig> = {}): Machine {
+    const at = this.machines.length
+    const rows = new MapRows()
+    const machine = new Machine({
+      node: (at + 1).toString(16).padStart(16, '0'),
+      incarnation: (at + 1).toString(16).padStart(16, 'f'),
+      rows,
+      cacheBytes: 1_000_000,
+      retention: { keepMs: 1e12, keepBytes: 1e12 },
+      fleet: '00000000000000aa',
+      address: `node-${at}`,
+      join: this.machines.map((_, other) => `node-${other}`),
+      zone: '',
+      roster: [],
+      random: prng(at),
+      holds: () => true,
+      ...more,
+    })
+    this.machines.push(machine)
+    this.#rows.push(rows)
+    this.feed(at, { kind: 'timer' })
+    return machine
+  }
+
+  ask(at: number, key: string, needed: number): void {
+    const machine = this.machines[at] as Machine
+    this.obey(at, machine.askRights(machine.replica.open('s'), key, needed, this.nowMs))
+    this.feed(at, { kind: 'local' })
+  }
+
+  /** Sets the clock of a node. Its driver notices. */
+  setClock(at: number, skewMs: number): void {
+    this.machines[at]?.replica.wall.set(skewMs - (this.skews[at] ?? 0))
+    this.skews[at] = skewMs
+    // Timers that were planned before still fire.
+    this.#later.push({ at, input: { kind: 'timer' } })
+  }
+
+  /** Closes all links of a node, and refuses new ones. */
+  cut(at: number): void {
+    for (const [name, end] of this.#ends) {
+      const [from, link] = name.split('/').map(Number) as [number, number]
+      if (from !== at && end.at !== at) continue
+      this.#ends.delete(name)
+      this.#queue.push({ at: from, input: { kind: 'closed', link } })
+    }
+    this.#cut.add(at)
+    this.#run()
+  }
+
+  /** The node can be dialled again. */
+  mend(at: number): void {
+    this.#cut.delete(at)
+  }
+
+  goOn(at: number): void {
+    const waited = this.stopped.get(at) ?? []
+    this.stopped.delete(at)
+    for (const input of waited) this.feed(at, input)
+  }
+
+  /** Time passes in steps of 100 ms. */
+  passMs(ms: number): void {
+    for (const until = this.nowMs + ms; this.nowMs < until;) {
+      this.nowMs += 100
+      this.#queue.push(...this.#later.splice(0))
+      for (const [at, machine] of this.machines.entries()) {
+        if (machine.wakeAt <= this.nowMs + (this.skews[at] ?? 0)) this.#queue.push({ at, input: { kind: 'timer' } })
+      }
+      this.#run()
+    }
+  }
+
+  /** Sends frames over the link between two nodes, as if the first had sent them. */
+  say(from: number, to: number, frames: readonly Frame[]): void {
+    for (const [name, end] of this.#ends) {
+      if (!name.startsWith(`${from}/`) || end.at !== to) continue
+      this.feed(to, { kind: 'message', link: end.link, bytes: encodePacket(frames) })
+      return
+    }
+    throw new Error(`no link from ${from} to ${to}`)
+  }
+
+  feed(at: number, input: Input): void {
+    this.#queue.push({ at, input })
+    this.#run()
+  }
+
+  #run(): void {
+    for (let next = this.#queue.shift(); next !== undefined; next = this.#queue.shift()) this.#step(next.at, next.input)
+  }
+
+  #step(at: number, input: Input): void {
+    const waits = this.stopped.get(at)
+    if (waits !== undefined) return void waits.push(input)
+    const machine = this.machines[at] as Machine
+    if (input.kind === 'stored') this.#storing.delete(at)
+    this.obey(at, machine.handle(input, this.nowMs + (this.skews[at] ?? 0)))
+  }
+
+  obey(at: number, outputs: readonly Output[]): void {
+    const machine = this.machines[at] as Machine
+    for (const output of outputs) {
+      this.outputs.push({ at, output })
+      switch (output.kind) {
+        case 'dial': {
+          const other = this.behind(output.address, at)
+          if (this.#cut.has(at) || this.#cut.has(other)) {
+            this.#queue.push({ at, input: { kind: 'closed', link: output.link } })
+            break
+          }
+          const link = 2 * this.#links++ + 1
+          this.#ends.set(`${at}/${output.link}`, { at: other, link })
+          this.#ends.set(`${other}/${link}`, { at, link: output.link })
+          this.#queue.push({ at: other, input: { kind: 'opened', link, outgoing: false } })
+          this.#queue.push({ at, input: { kind: 'opened', link: output.link, outgoing: true } })
+          break
+        }
+        case 'send': {
+          const end = this.#ends.get(`${at}/${output.link}`)
+          if (end === undefined) break
+          const bytes = this.olds.has(at) ? asOld(output.bytes) : output.bytes
+          this.#queue.push({ at: end.at, input: { kind: 'message', link: end.link, bytes } })
+          this.#queue.push({ at, input: { kind: 'drained', link: output.link } })
+          break
+        }
+        case 'close': {
+          const end = this.#ends.get(`${at}/${output.link}`)
+          if (end === undefined) break
+          this.#ends.delete(`${at}/${output.link}`)
+          this.#ends.delete(`${end.at}/${end.link}`)
+          this.#queue.push({ at: end.at, input: { kind: 'closed', link: end.link } })
+          break
+        }
+        case 'persist': {
+          // One batch at a time, as on a disk.
+          if (this.#storing.has(at)) break
+          const batch = machine.replica.takeBatch(this.#rows[at] as MapRows)
+          if (batch > 0) this.#storing.add(at)
+          if (batch > 0)
+            (this.isSlow ? this.#later : this.#queue).push({ at, input: { kind: 'stored', batch, durable: true } })
+          break
+        }
+        case 'scan': {
+          const rows = (this.#rows[at] as MapRows).clone()
+          this.#scans.set(`${at}/${output.scan}`, { rows, range: spaceRange(table[output.rows], output.space) })
+          break
+        }
+        case 'more': {
+          const scan = this.#scans.get(`${at}/${output.scan}`)
+          if (scan === undefined) break
+          const rows = scan.rows.list(scan.range)
+          this.#queue.push({ at, input: { kind: 'page', scan: output.scan, rows, done: true, snapshot: scan.rows } })
+          break
+        }
+        case 'renew':
+          this.#queue.push({
+            at,
+            input: { kind: 'incarnation', incarnation: (++this.#renewed).toString(16).padStart(16, 'e') },
+          })
+          break
+        default:
+          break
+      }
+    }
+  }
+}
+
+function asOld(packet: Uint8Array): Uint8Array {
+  const { frames } = decodePacket(packet)
+  return encodePacket(frames.map((frame) => (frame.kind === 'hello' ? { ...frame, minor: 0 } : frame)))
+}
+
+export function write(
+  bench: Bench,
+  at: number,
+  key: string,
+  type: CrdtType,
+  name: string,
+  args: object,
+  more: { readonly agent?: string; readonly ttlMs?: number } = {},
+): void {
+  const { replica } = bench.machines[at] as Machine
+  const operation = type.operations[name]
+  if (operation === undefined) throw new Error(`no ${name}`)
+  const space = replica.open('s')
+  const nowMs = bench.nowMs + (bench.skews[at] ?? 0)
+  replica.transact(space, { nowMs, agent: more.agent ?? 'a', reason: undefined }, (change) =>
+    change.run(space.entry(key), type, operation, args as Readonly<Record<string, unknown>>, more.ttlMs),
+  )
+}
+
+export function set(bench: Bench, at: number, key: string, value: unknown): void {
+  write(bench, at, key, register, 'set', { value })
+  bench.feed(at, { kind: 'local' })
+}
+
+export function valueAt(bench: Bench, at: number, key: string): unknown {
+  const found = bench.machines[at]?.replica.find('s')
+  return found && register.read(found.entry(key).cells(register.id)).value
+}

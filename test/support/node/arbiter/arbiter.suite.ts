@@ -1,0 +1,73 @@
+/** The contract of arbiters. An engine proves itself with a ten-line test that calls `arbiterSuite`. */
+import { randomUUID } from 'node:crypto'
+import { expect, test } from 'vitest'
+import type { Arbiter } from '../../../../src/node/arbiter/arbiter.ts'
+
+export interface ArbiterSuiteOptions {
+  /** Why the engine cannot run here. */
+  readonly missing?: string | undefined
+  /** It creates an object that was to be replaced. That is safe, because objects of the arbiter are never deleted. */
+  readonly recreates?: boolean
+  readonly rounds?: number
+  readonly writers?: number
+}
+
+export function arbiterSuite(
+  name: string,
+  open: () => Promise<Arbiter> | Arbiter,
+  { missing, recreates = false, rounds = 100, writers = 20 }: ArbiterSuiteOptions = {},
+): void {
+  const of = `suite/${randomUUID()}`
+
+  const check = (what: string, run: (arbiter: Arbiter) => Promise<void>): void =>
+    test(`[AR1] ${name}: ${what}`, async ({ skip }) => {
+      skip(missing !== undefined, missing)
+      await run(await open())
+    })
+
+  check(`one of ${writers} writers wins, in ${rounds} rounds`, async (arbiter) => {
+    for (let round = 0; round < rounds; round++) {
+      const key = `${of}/round-${round}`
+      let version: string | undefined
+      for (const step of ['create', 'replace']) {
+        const before = version
+        const tries = Array.from({ length: writers }, (_, at) => arbiter.write(key, `${step} ${at}`, before))
+        const ends = await Promise.allSettled(tries)
+        const found = await arbiter.read(key)
+        const won = ends.flatMap((end, at) =>
+          end.status === 'fulfilled' && end.value !== undefined ? [{ value: `${step} ${at}`, version: end.value }] : [],
+        )
+        // A write without an answer may have won. Then nobody else has.
+        expect(won.length, `${step} in round ${round}`).toBeLessThanOrEqual(1)
+        if (won.length === 1) expect(found).toMatchObject(won[0] as object)
+        else expect(ends.some(({ status }) => status === 'rejected')).toBe(true)
+        version = found?.version
+      }
+      expect(version).toBeDefined()
+    }
+  })
+
+  check('a replacement names the present version', async (arbiter) => {
+    const key = `${of}/versions`
+    const first = await arbiter.write(key, '1')
+    const second = await arbiter.write(key, '2', first)
+    expect(new Set([first, second, undefined]).size).toBe(3)
+    expect(await arbiter.write(key, '3', first)).toBeUndefined()
+    expect(await arbiter.write(key, '3')).toBeUndefined()
+    expect(await arbiter.read(key)).toMatchObject({ value: '2', version: second })
+    expect(await arbiter.write(key, '3', second)).toBeDefined()
+  })
+
+  check('an object that does not exist is not replaced', async (arbiter) => {
+    const version = await arbiter.write(`${of}/other`, '1')
+    if (recreates) return
+    expect(await arbiter.write(`${of}/none`, '1', version)).toBeUndefined()
+    expect(await arbiter.read(`${of}/none`)).toBeUndefined()
+  })
+
+  check('values come back as they were', async (arbiter) => {
+    const value = JSON.stringify({ by: 'a/1', text: '"Ünï\u0001\\\' 🎲', long: 'x'.repeat(8_000) })
+    const version = await arbiter.write(`${of}/value`, value)
+    expect(await arbiter.read(`${of}/value`)).toMatchObject({ value, version })
+  })
+}

@@ -1,0 +1,65 @@
+/** Nodes in one process with a wall clock of their own, on a network that can be cut. */
+import { randomBytes } from 'node:crypto'
+import { onTestFinished } from 'vitest'
+import type { Arbiter } from '../../../../src/node/arbiter/arbiter.ts'
+import type { Store } from '../../../../src/store/store.ts'
+import type { Transport } from '../../../../src/transport/transport.ts'
+import { SkeinNode } from '../../../../src/node/node.ts'
+
+export interface FleetOptions {
+  readonly network: {
+    transport(options: { readonly address: string }): Transport
+    freeze(address: string): void
+    thaw(address: string): void
+  }
+  readonly openStore: () => Store
+  readonly arbiter?: Arbiter | undefined
+}
+
+export class Fleet {
+  readonly #options: FleetOptions
+  readonly #startedMs = performance.now()
+  readonly #addresses: string[] = []
+  /** The wall time of all nodes. */
+  nowMs: number
+
+  constructor(start: string, options: FleetOptions) {
+    this.#options = options
+    this.nowMs = Date.parse(start)
+  }
+
+  async open(): Promise<SkeinNode> {
+    const { network, openStore, arbiter } = this.#options
+    const address = `memory:${this.#addresses.length}`
+    const node = await SkeinNode.open({
+      store: openStore(),
+      agent: address,
+      durability: 'memory',
+      retention: { keepMs: 1e12, keepBytes: 1e12 },
+      cacheBytes: 1e6,
+      ...(arbiter && { arbiter: { name: 'memory', open: () => arbiter } }),
+      fresh: () => randomBytes(8).toString('hex'),
+      now: () => Math.round(this.nowMs + performance.now() - this.#startedMs),
+      network: {
+        transports: [network.transport({ address })],
+        join: this.#addresses,
+        zone: '',
+        fleet: 'f1ee7f1ee7f1ee70',
+        roster: 'auto',
+        holds: () => true,
+      },
+    })
+    this.#addresses.push(address)
+    onTestFinished(() => node.close())
+    return node
+  }
+
+  /** Messages between the nodes wait until `join` is called. */
+  cut(): void {
+    for (const address of this.#addresses) this.#options.network.freeze(address)
+  }
+
+  join(): void {
+    for (const address of this.#addresses) this.#options.network.thaw(address)
+  }
+}
