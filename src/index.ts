@@ -118,7 +118,7 @@ export type { Comparison } from './anti-entropy/output.ts'
 export type { Connection, ConnectionHandlers, Transport, TransportEvent } from './transport/transport.ts'
 export { newFleetKey } from './node/security/fleet-key.ts'
 
-// Claims, tasks, lines
+// Claims, tasks, JSON Lines export
 export type { NextOptions, Outcome, TakenTask, TaskDoor, TaskPage, TaskQuery } from './tasks/task-operations.ts'
 export type { AttemptView, TaskView } from './tasks/view.ts'
 export type { NewTask } from './tasks/new-task.ts'

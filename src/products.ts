@@ -1,4 +1,7 @@
-/** The products that stand on this node. A new one is a folder in `packages` and a line here. No other file of the node names a package. */
+/**
+ * The plugins built into the node. To add one, create a folder in `packages` and list it here. No other file of the
+ * node refers to a package.
+ */
 import { agentsProduct } from '../packages/agents/product.ts'
 import { budgetsProduct } from '../packages/budgets/product.ts'
 import { healthProduct } from '../packages/health/product.ts'
@@ -16,12 +19,12 @@ export const products = [
   budgetsProduct,
 ] as const
 
-/** The transport over libp2p is a package of its own, with some hundred dependencies. */
+/** Loads the libp2p transport on demand. It is a separate package with several hundred dependencies. */
 export const loadLibp2p = (): Promise<{ readonly openLibp2pTransport: typeof openLibp2pTransport }> =>
   import('../packages/libp2p/libp2p.ts')
 
 /** The built web console. */
 export const consoleFolder: URL = new URL('../packages/console/', import.meta.url)
 
-/** The options of `openNode` that products take. */
+/** The options of `openNode` that plugins consume. */
 export interface ProductOptions extends MemoryOptions {}

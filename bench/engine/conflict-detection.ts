@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { defineSpace, openNode, type RuleDeclaration, type SkeinNode, type SpaceHandle } from '../../src/index.ts'
-import type { Applied } from '../../src/replica/replica.ts'
+import type { AppliedDelta } from '../../src/replica/replica.ts'
 import { keyOf, newWrites, overwrites } from '../harness/data.ts'
 import { indexed } from './conflict-detection-rules.ts'
 import { exactly, percentile, spread } from '../harness/measure.ts'
@@ -210,7 +210,7 @@ const classify: Scenario = {
       }
       const tookMs: number[] = []
       const applied = conflicts.applied.bind(conflicts)
-      conflicts.applied = (event: Applied, nowMs: number) => {
+      conflicts.applied = (event: AppliedDelta, nowMs: number) => {
         const startedMs = performance.now()
         applied(event, nowMs)
         tookMs.push(performance.now() - startedMs)

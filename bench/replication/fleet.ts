@@ -8,8 +8,8 @@ import type { Dot, OriginId } from '../../src/crdt/dot.ts'
 import { Machine } from '../../src/node/machine/machine.ts'
 import type { Input, MachineConfig, Output } from '../../src/node/machine/input-output.ts'
 import { Agenda } from '../../src/base/agenda.ts'
-import { Host, type HostStage, type Life } from '../../packages/testing/sim/host.ts'
-import { SimNetwork, type Party } from '../../packages/testing/sim/network.ts'
+import { Host, type HostContext, type NodeRun } from '../../packages/testing/sim/host.ts'
+import { SimNetwork, type NetworkHost } from '../../packages/testing/sim/network.ts'
 import type { SimOptions } from '../../packages/testing/sim/options.ts'
 import { prng, type Prng } from '../../src/base/prng.ts'
 import { decodePacket } from '../../src/wire/codec.ts'
@@ -73,7 +73,7 @@ interface Carried {
 class Wire extends SimNetwork {
   noted: ((from: number, bytes: Uint8Array) => void) | undefined
 
-  override send(from: Party, link: number, bytes: Uint8Array): void {
+  override send(from: NetworkHost, link: number, bytes: Uint8Array): void {
     this.noted?.(from.index, bytes)
     super.send(from, link, bytes)
   }
@@ -88,11 +88,11 @@ class ObservedMachine extends Machine {
   }
 }
 
-export class Fleet implements HostStage {
+export class Fleet implements HostContext {
   readonly options: SimOptions
   readonly hosts: readonly Host[]
   readonly network: Wire
-  readonly retention: HostStage['retention']
+  readonly retention: HostContext['retention']
   readonly random: Prng
   readonly counts: Map<string, number> = new Map()
   now = 0
@@ -248,7 +248,7 @@ export class Fleet implements HostStage {
     return spaceName
   }
 
-  changed(host: Host, _life: Life, change: ContentChange): void {
+  changed(host: Host, _life: NodeRun, change: ContentChange): void {
     if (change.kind !== 'applied') return
     const { origin, seq } = change.delta
     this.#tracks.get(origin)?.get(seq)?.appliedMs.set(host.index, this.now)

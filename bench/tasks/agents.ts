@@ -6,7 +6,7 @@ import type { Fields, Found, System } from '../../packages/world/index.ts'
 import { connect } from '../../packages/client/index.ts'
 import { createHttp } from '../../src/service/http/http.ts'
 import { openNode } from '../../src/index.ts'
-import { Keeper, keeperName } from '../../packages/agents/keeper/keeper.ts'
+import { AgentController, keeperName } from '../../packages/agents/keeper/keeper.ts'
 import { inFolder } from '../harness/temp-dir.ts'
 import { exactly, heldMb } from '../harness/measure.ts'
 import type { Figure, Outcome, Scenario, Suite } from '../harness/scenario.ts'
@@ -60,7 +60,7 @@ const fleet: Scenario = {
       const [access, runtime, telegram] = [new Things({ status: 'active' }), new Things(), new Things()]
       const client = await connect({ node: server.url, agent: keeperName('bench') })
       const stop = new AbortController()
-      const working = new Keeper({
+      const working = new AgentController({
         client,
         node: server.url,
         settings: { repair: 'now', ask: [], secrets: dir },

@@ -1,6 +1,6 @@
 /**
- * Simulated network cables between nodes of one process, for the demo. Each pair of nodes is connected through a small TCP
- * proxy. Cutting a cable closes its connections and refuses new ones, like a broken network.
+ * Simulated network cables between the nodes of one process, for the demos. Each pair of nodes is connected through a
+ * small TCP proxy. Cutting a cable closes its connections and rejects new ones, as in a partition.
  */
 import { connect, createServer, type AddressInfo, type Server, type Socket } from 'node:net'
 import { redirected } from '../../src/transport/names.ts'
@@ -9,7 +9,7 @@ import type { Transport } from '../../src/transport/transport.ts'
 export class Cables implements AsyncDisposable {
   readonly #transports = new Map<string, Transport>()
   readonly #cables = new Map<string, Promise<Cable>>()
-  /** Nodes that are cut off from all others. */
+  /** Nodes that are partitioned from all others. */
   readonly #cutOff = new Set<string>()
 
   /** Wraps a node's transport, so that everything it dials goes through a cable. */
@@ -61,15 +61,15 @@ class Cable {
     const server = createServer((near) => {
       if (isCut()) return near.destroy()
       const far = connect(Number(port), hostname)
-      for (const [one, other] of [
+      for (const [socket, other] of [
         [near, far],
         [far, near],
       ] as const) {
-        sockets.add(one)
-        one.pipe(other)
-        one.on('error', () => other.destroy())
-        one.on('close', () => {
-          sockets.delete(one)
+        sockets.add(socket)
+        socket.pipe(other)
+        socket.on('error', () => other.destroy())
+        socket.on('close', () => {
+          sockets.delete(socket)
           other.destroy()
         })
       }

@@ -1,4 +1,4 @@
-/** `skein demo`. The demos are loaded on demand, since they bring the whole node along. */
+/** The `skein demo` commands. The demos are loaded on demand, because they import the whole node. */
 import type { Command } from '../../packages/cli/command.ts'
 
 const nodes =

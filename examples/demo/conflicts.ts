@@ -1,29 +1,38 @@
 /**
- * The demo of conflicts: two agents refund the same order on both sides of a broken network. Merging cannot settle that. The
- * conflict is raised once, shown with everything needed to decide it, decided by a person, and recorded.
+ * The conflict demo: two agents refund the same order on both sides of a partition, which merging cannot resolve. The
+ * conflict is raised once, shown with everything needed to decide it, resolved by an operator, and recorded in the
+ * audit log.
  */
 import { countText, durationText } from '../../src/base/readable.ts'
 import type { Conflict } from '../../src/conflicts/decide/evidence.ts'
 import type { AuditLine } from '../../src/index.ts'
 import { defineSpace } from '../../src/node/api/define-space.ts'
 import type { SkeinNode } from '../../src/node/node.ts'
-import type { Answer, Call } from '../../packages/cli/command.ts'
+import type { CommandResult, Call } from '../../packages/cli/command.ts'
 import { conflictLines } from '../../packages/cli/commands/conflicts.ts'
 import { short } from '../../packages/cli/screen.ts'
-import { allLinked, inStep, names, perform, type Played, type Scenery, type Stage } from './stage.ts'
+import {
+  waitUntilConnected,
+  waitUntilSynced,
+  names,
+  runDemo,
+  type DemoResult,
+  type DemoFleet,
+  type Stage,
+} from './stage.ts'
 
-/** The person on duty. */
-const person = 'eve'
+/** The operator on duty. */
+const operator = 'eve'
 const orders = defineSpace({
   rules: [{ rule: 'effect', name: 'one-receipt', prefix: 'refund-', receipt: 'receipt', decides: 'person' }],
-  people: [person],
+  people: [operator],
 })
 
-export function demoConflicts(call: Call): Promise<Answer | undefined> {
-  return perform(call, play)
+export function demoConflicts(call: Call): Promise<CommandResult | undefined> {
+  return runDemo(call, play)
 }
 
-interface Found extends Played {
+interface ConflictDemoResult extends DemoResult {
   readonly id: string
   readonly raisedMs: number
   readonly conflict: Conflict | undefined
@@ -31,22 +40,22 @@ interface Found extends Played {
   readonly audit: readonly AuditLine[]
 }
 
-async function play(stage: Stage, { nodes, cables }: Scenery): Promise<Found> {
+async function play(stage: Stage, { nodes, cables }: DemoFleet): Promise<ConflictDemoResult> {
   const { oslo, lima, cairo } = nodes
   const all = Object.values(nodes)
   const refund = (node: SkeinNode, reason: string) => node.space('orders').as({ reason }).record('refund-9')
   const raised = new Map(all.map((node) => [node, 0]))
-  for (const node of all) void count(node, raised)
+  for (const node of all) void countRaised(node, raised)
 
   await stage.scene(
     'Three nodes on this host. A rule of the space `orders`: a refund has one receipt, and a person decides.',
   )
   oslo.space('orders', orders)
-  await allLinked(stage, nodes)
+  await waitUntilConnected(stage, nodes)
   await stage.write('oslo', 'refund-9: order = 9, amount = 30, status = asked', () =>
     refund(oslo, 'the box was broken').set({ order: 9, amount: 30, status: 'asked' }),
   )
-  await inStep(stage, nodes)
+  await waitUntilSynced(stage, nodes)
   await stage.line('on all three disks')
 
   await stage.scene('The network breaks: oslo and lima are still connected, and cairo is cut off.')
@@ -61,19 +70,21 @@ async function play(stage: Stage, { nodes, cables }: Scenery): Promise<Found> {
   await stage.write('cairo', 'refund-9: status = paid, receipt = re_77', () =>
     refund(cairo, 'ticket 4711').set({ status: 'paid', receipt: 're_77' }),
   )
-  await inStep(stage, { oslo, lima })
+  await waitUntilSynced(stage, { oslo, lima })
   await stage.line('Each agent was right to do so, but the customer now has 60 instead of 30.')
 
   await stage.scene('The network is repaired.')
   cables.mend()
   const raisedMs = await stage.took(async () => {
-    await allLinked(stage, nodes)
+    await waitUntilConnected(stage, nodes)
     await stage.until(() => [...raised.values()].every((times) => times > 0))
-    await inStep(stage, nodes)
+    await waitUntilSynced(stage, nodes)
   })
-  const found = await Promise.all(all.map((node) => Array.fromAsync(node.conflicts.list({ space: 'orders' }))))
-  const id = found[0]?.[0]?.id ?? ''
-  const isOne = found.every((conflicts) => conflicts.length === 1 && conflicts[0]?.id === id)
+  const conflictsByNode = await Promise.all(
+    all.map((node) => Array.fromAsync(node.conflicts.list({ space: 'orders' }))),
+  )
+  const id = conflictsByNode[0]?.[0]?.id ?? ''
+  const isOne = conflictsByNode.every((conflicts) => conflicts.length === 1 && conflicts[0]?.id === id)
   const isOnce = [...raised.values()].every((times) => times === 1)
   await stage.line(
     `after ${durationText(raisedMs)} they are connected again, and have found a conflict that merging cannot settle:`,
@@ -81,18 +92,18 @@ async function play(stage: Stage, { nodes, cables }: Scenery): Promise<Found> {
   await stage.finding(isOne && isOnce, `one conflict, raised once, under one id on all three nodes: ${short(id)}`)
 
   await stage.scene(
-    `${person} is on duty. This is what \`skein conflicts show ${short(id)}\` prints, on any of the nodes:`,
+    `${operator} is on duty. This is what \`skein conflicts show ${short(id)}\` prints, on any of the nodes:`,
   )
-  const seen = lima.conflicts.get(id)
-  for (const line of seen === undefined ? [] : conflictLines(seen, Date.now())) await stage.line(line)
+  const conflict = lima.conflicts.get(id)
+  for (const line of conflict === undefined ? [] : conflictLines(conflict, Date.now())) await stage.line(line)
   await stage.finding(
-    seen?.branches.length === 2 && seen.duplicateRisk === 'high',
+    conflict?.branches.length === 2 && conflict.duplicateRisk === 'high',
     'it shows both sides, and the risk that something was done twice',
   )
 
   await stage.scene('The entry is held until the conflict is decided, once, by a person who is entitled to it.')
   await stage.write('cairo', 'refund-9: status = closed', () => refund(cairo, 'done').set({ status: 'closed' }))
-  const revision = seen?.revision ?? ''
+  const revision = conflict?.revision ?? ''
   await stage.write('cairo', 'keep both', () =>
     cairo.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } }),
   )
@@ -101,32 +112,32 @@ async function play(stage: Stage, { nodes, cables }: Scenery): Promise<Found> {
   const receipt = lima.conflicts.resolve(id, {
     revision,
     choice: { kind: 'compensate', action },
-    agent: person,
+    agent: operator,
     reason,
   })
   await receipt.durable
-  await stage.line(`${`${person} at lima`.padEnd(13)} ${action}, since ${reason}`)
+  await stage.line(`${`${operator} at lima`.padEnd(13)} ${action}, since ${reason}`)
   await stage.until(() => all.every((node) => node.conflicts.get(id)?.state === 'settled'))
-  await inStep(stage, nodes)
+  await waitUntilSynced(stage, nodes)
   const decisions = all.map((node) => node.conflicts.get(id)?.decisions ?? [])
-  const isDecided = decisions.every(([one, another]) => one?.agent === person && another === undefined)
+  const isDecided = decisions.every(([first, second]) => first?.agent === operator && second === undefined)
   await stage.finding(isDecided, 'settled on all three nodes')
 
   await stage.scene('The record of it at lima, where each line has the hash of the line before (`skein log --audit`):')
   const audit = await Array.fromAsync(lima.conflicts.audit({ id }))
   for (const { number, what, agent, hash, reason: why } of audit) {
-    const words = `${String(number).padStart(3)}  ${what.padEnd(9)} ${agent}${why === undefined ? '' : `: ${why}`}`
-    await stage.line(`${words.padEnd(56)} ${hash.slice(0, 12)}`)
+    const row = `${String(number).padStart(3)}  ${what.padEnd(9)} ${agent}${why === undefined ? '' : `: ${why}`}`
+    await stage.line(`${row.padEnd(56)} ${hash.slice(0, 12)}`)
   }
   const { isIntact, lines } = await lima.conflicts.verifyAudit()
-  const isThere = audit.some(({ what, agent }) => what === 'settled' && agent === person)
-  await stage.finding(isIntact && isThere, `${countText(lines, 'line')}; none was changed, removed or added`)
+  const isRecorded = audit.some(({ what, agent }) => what === 'settled' && agent === operator)
+  await stage.finding(isIntact && isRecorded, `${countText(lines, 'line')}; none was changed, removed or added`)
   const equal = (await oslo.verify()).spaces.every((space) => space.equal && space.members.length === names.length - 1)
   await stage.finding(equal, 'all three nodes have the same root hash, and so the same content')
   return { well: stage.isWell, id, raisedMs: Math.round(raisedMs), conflict: lima.conflicts.get(id), audit }
 }
 
-async function count(node: SkeinNode, raised: Map<SkeinNode, number>): Promise<void> {
+async function countRaised(node: SkeinNode, raised: Map<SkeinNode, number>): Promise<void> {
   for await (const event of node.conflicts.watch()) {
     if (event.change === 'opened') raised.set(node, (raised.get(node) ?? 0) + 1)
   }

@@ -1,33 +1,33 @@
-/** The demo: what happens to writes, to money and to work when the network breaks and a worker is killed. */
+/** The main demo: what happens to writes, budgets and tasks when the network is partitioned and a worker is killed. */
 import { durationText, valueText } from '../../src/base/readable.ts'
-import type { Answer, Call } from '../../packages/cli/command.ts'
-import { allLinked, inStep, names, patienceMs, perform } from './stage.ts'
-import type { Name, Played, Scenery, Stage } from './stage.ts'
+import type { CommandResult, Call } from '../../packages/cli/command.ts'
+import { waitUntilConnected, waitUntilSynced, names, sceneTimeoutMs, runDemo } from './stage.ts'
+import type { DemoNodeName, DemoResult, DemoFleet, Stage } from './stage.ts'
 import { Bank, refundOnce } from './tasks.ts'
 
-export function demo(call: Call): Promise<Answer | undefined> {
-  return perform(call, play)
+export function demo(call: Call): Promise<CommandResult | undefined> {
+  return runDemo(call, play)
 }
 
-interface Found extends Played {
+interface MainDemoResult extends DemoResult {
   readonly root: string
   readonly healedMs: number
   readonly task: unknown
   readonly tokens: unknown
 }
 
-async function play(stage: Stage, scenery: Scenery): Promise<Found> {
+async function play(stage: Stage, scenery: DemoFleet): Promise<MainDemoResult> {
   const { nodes, cables } = scenery
-  const space = (name: Name) => nodes[name].space('demo')
+  const space = (name: DemoNodeName) => nodes[name].space('demo')
   const [oslo, lima, cairo] = [space('oslo'), space('lima'), space('cairo')] as const
 
   await stage.scene('Three nodes run on this host, each with a directory of its own. They are connected over TCP.')
-  await allLinked(stage, nodes)
+  await waitUntilConnected(stage, nodes)
   await stage.write('oslo', 'task t-1: title = refund order 9', () =>
     oslo.record('t-1').set({ title: 'refund order 9' }),
   )
   await stage.write('oslo', 'budget tokens: grant 100', () => oslo.budget('tokens').grant(100))
-  await stage.line(`on all three disks after ${durationText(await stage.took(() => inStep(stage, nodes)))}`)
+  await stage.line(`on all three disks after ${durationText(await stage.took(() => waitUntilSynced(stage, nodes)))}`)
 
   await stage.scene('The network breaks: cairo is cut off. All agents continue to work.')
   await cables.cut('cairo')
@@ -40,8 +40,8 @@ async function play(stage: Stage, scenery: Scenery): Promise<Found> {
   await stage.scene('The network is repaired.')
   cables.mend()
   const healedMs = await stage.took(async () => {
-    await allLinked(stage, nodes)
-    await inStep(stage, nodes)
+    await waitUntilConnected(stage, nodes)
+    await waitUntilSynced(stage, nodes)
   })
   const { value: task } = lima.record('t-1').get()
   const { value: tokens } = lima.budget('tokens').get()
@@ -51,7 +51,7 @@ async function play(stage: Stage, scenery: Scenery): Promise<Found> {
     tokens.available === 30,
     `tokens  ${tokens.available} of ${tokens.granted} left: nothing was overspent`,
   )
-  const [verdict] = (await nodes.oslo.verify({ timeoutMs: patienceMs })).spaces
+  const [verdict] = (await nodes.oslo.verify({ timeoutMs: sceneTimeoutMs })).spaces
   const isEqual = verdict?.equal === true && verdict.members.length === names.length - 1
   const root = verdict?.root ?? ''
   await stage.finding(

@@ -1,7 +1,7 @@
 /**
- * The stage of the demos: a small fleet on this host, a network that can be broken, and a narrator with a readable pace. The
- * narration reports what the nodes say and assumes nothing. If a node ended up in another state, the text and the exit code
- * would show it.
+ * The harness of the demos: a small fleet on this host, a network that can be partitioned, and a narrator that prints
+ * at a readable pace. The narration reports only what the nodes return, so an unexpected state shows in the text and in
+ * the exit code.
  */
 import { once } from 'node:events'
 import { mkdtemp, rm } from 'node:fs/promises'
@@ -15,15 +15,15 @@ import { createHttp, type HttpServer } from '../../src/service/http/http.ts'
 import { openNode } from '../../src/node/open/open.ts'
 import { openWsTransport } from '../../src/transport/ws.ts'
 import { Cables } from './cables.ts'
-import { Refused, type Answer, type Call } from '../../packages/cli/command.ts'
+import { CommandRejectedError, type CommandResult, type Call } from '../../packages/cli/command.ts'
 import { programName } from '../../packages/cli/program.ts'
 
-/** Time to read a line and a scene. Guesses. */
+/** Reading time for a line and for a scene. Untuned. */
 const lineMs = 500
 const sceneMs = 1_500
-/** How long a scene may take before the demo gives up. A guess: far more than a slow host needs. */
-export const patienceMs = 60_000
-const lookAgainMs = 20
+/** How long a scene may take before the demo gives up. Untuned: far more than a slow host needs. */
+export const sceneTimeoutMs = 60_000
+const pollMs = 20
 
 /** The nodes, and the agent that works at each. */
 export const cast: { readonly oslo: 'ada'; readonly lima: 'bob'; readonly cairo: 'cyd' } = {
@@ -31,35 +31,38 @@ export const cast: { readonly oslo: 'ada'; readonly lima: 'bob'; readonly cairo:
   lima: 'bob',
   cairo: 'cyd',
 }
-export type Name = keyof typeof cast
-export type Nodes = Readonly<Record<Name, SkeinNode>>
-export const names: readonly Name[] = Object.keys(cast) as Name[]
+export type DemoNodeName = keyof typeof cast
+export type DemoNodes = Readonly<Record<DemoNodeName, SkeinNode>>
+export const names: readonly DemoNodeName[] = Object.keys(cast) as DemoNodeName[]
 
-export interface Played {
-  /** Did everything happen as promised? */
+export interface DemoResult {
+  /** Whether every check passed. */
   readonly well: boolean
 }
 
-export interface Scenery {
-  readonly nodes: Nodes
+export interface DemoFleet {
+  readonly nodes: DemoNodes
   /** The HTTP address of each node. */
-  readonly urls: Readonly<Record<Name, string>>
+  readonly urls: Readonly<Record<DemoNodeName, string>>
   readonly cables: Cables
   /** The parent of the nodes' directories. */
   readonly dir: string
 }
 
-/** Opens the nodes and runs the play. On a terminal, the nodes run on until Ctrl-C. Everything is removed afterwards. */
-export async function perform(
+/**
+ * Opens the nodes and runs the demo. On a terminal, the nodes keep running until Ctrl-C. Everything is removed
+ * afterwards.
+ */
+export async function runDemo(
   call: Call,
-  play: (stage: Stage, scenery: Scenery) => Promise<Played>,
-): Promise<Answer | undefined> {
+  play: (stage: Stage, scenery: DemoFleet) => Promise<DemoResult>,
+): Promise<CommandResult | undefined> {
   const { stop } = call
   const stage = new Stage(call)
   const dir = await mkdtemp(join(tmpdir(), 'skein-demo-'))
   const cables = new Cables()
-  const open = new Map<Name, SkeinNode>()
-  const servers = new Map<Name, HttpServer>()
+  const open = new Map<DemoNodeName, SkeinNode>()
+  const servers = new Map<DemoNodeName, HttpServer>()
   try {
     if (!call.json) call.screen.progress('Three nodes are starting …')
     for (const name of names) {
@@ -67,13 +70,13 @@ export async function perform(
       open.set(name, node)
       servers.set(name, await createHttp({ node, port: 0 }))
     }
-    const urls = Object.fromEntries([...servers].map(([name, { url }]) => [name, url])) as Scenery['urls']
-    const found = await play(stage, { nodes: Object.fromEntries(open) as Nodes, urls, cables, dir })
-    if (found.well) await stage.stay(urls)
-    const text = found.well
+    const urls = Object.fromEntries([...servers].map(([name, { url }]) => [name, url])) as DemoFleet['urls']
+    const result = await play(stage, { nodes: Object.fromEntries(open) as DemoNodes, urls, cables, dir })
+    if (result.well) await stage.stay(urls)
+    const text = result.well
       ? `The nodes and their data are removed. To run a node of your own: ${programName} up`
       : 'The demo did not end as expected. Please report it, with the output above.'
-    return { data: found, text, yes: found.well }
+    return { data: result, text, yes: result.well }
   } catch (error) {
     if (!stop.aborted) throw error
     return { data: { stopped: true }, text: 'Stopped. The nodes and their data are removed.', yes: false }
@@ -81,17 +84,17 @@ export async function perform(
     await Promise.all([...servers.values()].map((server) => server.close()))
     await Promise.all([...open.values()].map((node) => node.close()))
     await cables[Symbol.asyncDispose]()
-    // On Windows, the files of a process that ended are held for a moment.
+    // On Windows, the files of a process stay locked for a moment after it exits.
     await rm(dir, { recursive: true, force: true, maxRetries: 5 })
   }
 }
 
-function openOn(dir: string, name: Name, cables: Cables, joined: readonly string[]): Promise<SkeinNode> {
+function openOn(dir: string, name: DemoNodeName, cables: Cables, joined: readonly string[]): Promise<SkeinNode> {
   const transport = cables.lay(name, openWsTransport({ listen: ['ws://127.0.0.1:0'] }))
   return openNode({ dir: join(dir, name), agent: cast[name], transports: [transport], join: joined })
 }
 
-export async function allLinked(stage: Stage, nodes: Partial<Nodes>): Promise<void> {
+export async function waitUntilConnected(stage: Stage, nodes: Partial<DemoNodes>): Promise<void> {
   const others = names.length - 1
   await stage.until(() =>
     Object.values(nodes).every(
@@ -101,13 +104,13 @@ export async function allLinked(stage: Stage, nodes: Partial<Nodes>): Promise<vo
 }
 
 /** Waits until each of these nodes has all changes of the others on disk. */
-export async function inStep(stage: Stage, nodes: Partial<Nodes>): Promise<void> {
+export async function waitUntilSynced(stage: Stage, nodes: Partial<DemoNodes>): Promise<void> {
   const all = Object.values(nodes)
   const signal = stage.stop
-  for (const node of all) await node.synced({ peers: all.length - 1, timeoutMs: patienceMs, signal })
+  for (const node of all) await node.synced({ peers: all.length - 1, timeoutMs: sceneTimeoutMs, signal })
 }
 
-/** Prints the narration at a readable pace, or nothing if the answer is for machines. */
+/** Prints the narration at a readable pace, or nothing if the output is JSON. */
 export class Stage {
   readonly stop: AbortSignal
   isWell: boolean = true
@@ -134,26 +137,32 @@ export class Stage {
     await this.#pause(lineMs)
   }
 
-  /** Reports whether a promise was kept. */
+  /** Reports the result of a check. */
   async finding(isTrue: boolean, text: string): Promise<void> {
     this.isWell &&= isTrue
     await this.line(isTrue ? text : `UNEXPECTED: ${text}`)
   }
 
-  /** An agent writes. Refusals are part of the play. */
-  async write(name: Name, what: string, make: () => { readonly durable: Promise<unknown> }): Promise<void> {
+  /** Narrates an agent's write. A rejection is an expected part of the demo. */
+  async write(
+    name: DemoNodeName,
+    description: string,
+    make: () => { readonly durable: Promise<unknown> },
+  ): Promise<void> {
     const who = `${cast[name]} at ${name}`.padEnd(13)
     try {
       await make().durable
-      await this.line(`${who} ${what}`)
+      await this.line(`${who} ${description}`)
     } catch (error) {
       if (!(error instanceof SkeinError)) throw error
-      await this.line(`${who} ${what}  refused: ${error.message}`)
+      await this.line(`${who} ${description}  refused: ${error.message}`)
     }
   }
 
-  /** Nobody can press Ctrl-C in a pipe or a script, so there the demo ends. */
-  async stay(urls: Scenery['urls']): Promise<void> {
+  /**
+   * Keeps the nodes running until Ctrl-C. Returns at once in a pipe or a script, where there is no user to press it.
+   */
+  async stay(urls: DemoFleet['urls']): Promise<void> {
     const { json, screen } = this.#call
     if (json || !screen.isTerminal) return
     screen.line('\nThe nodes keep running. Open one in a browser to see its console:')
@@ -168,18 +177,18 @@ export class Stage {
     return performance.now() - startedMs
   }
 
-  async until(isSo: () => boolean): Promise<void> {
-    const endMs = performance.now() + patienceMs
-    while (!isSo()) {
+  async until(condition: () => boolean): Promise<void> {
+    const endMs = performance.now() + sceneTimeoutMs
+    while (!condition()) {
       this.stop.throwIfAborted()
       if (performance.now() > endMs) {
-        throw new Refused(
+        throw new CommandRejectedError(
           'timeout',
-          `the demo waited in vain for ${patienceMs / 1000} s`,
+          `the demo waited in vain for ${sceneTimeoutMs / 1000} s`,
           'This host may be too busy. Try again.',
         )
       }
-      await sleep(lookAgainMs)
+      await sleep(pollMs)
     }
   }
 

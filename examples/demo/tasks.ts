@@ -1,6 +1,6 @@
 /**
- * The demo of effects: a worker is killed after the bank has paid and before it can say so. Another node takes over, and nobody is paid
- * twice. If nothing can tell whether the bank has paid, a person is asked.
+ * The effects demo: a worker is killed after the bank has paid but before it can record that. Another node takes over,
+ * and no customer is paid twice. If there is no way to verify the payment, the task is escalated to an operator.
  */
 import { spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
@@ -9,13 +9,13 @@ import type { AddressInfo } from 'node:net'
 import { connect } from '../../packages/client/index.ts'
 import { openWorld, type Task, type TaskWriter, type World, type WorldSpace } from '../../packages/world/index.ts'
 import { durationText } from '../../src/base/readable.ts'
-import type { Answer, Call } from '../../packages/cli/command.ts'
-import { wrapped } from '../../packages/cli/help.ts'
-import { cast, inStep, patienceMs, perform, type Played, type Scenery, type Stage } from './stage.ts'
+import type { CommandResult, Call } from '../../packages/cli/command.ts'
+import { wrapText } from '../../packages/cli/help.ts'
+import { cast, waitUntilSynced, sceneTimeoutMs, runDemo, type DemoResult, type DemoFleet, type Stage } from './stage.ts'
 
-/** Without a sign of life for so long, a worker counts as dead. */
+/** A worker is considered dead after this long without a heartbeat. */
 const leaseMs = 2_000
-const person = 'eve'
+const operator = 'eve'
 const shop = 'shop'
 /** Fits into every terminal. */
 const columns = 74
@@ -25,31 +25,36 @@ interface Refund {
   readonly amount: number
 }
 
-/** One payment in the book of the bank. */
+/** One payment in the bank's ledger. */
 interface Payment extends Refund {
   readonly receipt: string
   readonly key: string
   asked: number
 }
 
-interface Work<Tx extends TaskWriter> {
+interface RefundWorker<Tx extends TaskWriter> {
   readonly world: World<Tx>
-  /** The bank recognises a repeated request by its key. */
+  /** Pays through an endpoint that supports idempotency keys. */
   readonly refund: Task<Refund, unknown, Tx>
-  /** The bank knows no keys. */
+  /** Pays through an endpoint that does not. */
   readonly transfer: Task<Refund, unknown, Tx>
 }
 
-function workOf<Tx extends TaskWriter>(space: WorldSpace<Tx>, bank: string): Work<Tx> {
+function defineWorker<Tx extends TaskWriter>(space: WorldSpace<Tx>, bank: string): RefundWorker<Tx> {
   const world = openWorld(space)
   const define = (name: string, keyForMs?: number) =>
     world.task(name, {
       key: ({ order }: Refund) => order,
       run: async (input, { idempotencyKey, signal }) => {
         const headers = { 'idempotency-key': idempotencyKey }
-        const answer = await fetch(`${bank}/${name}`, { method: 'POST', headers, body: JSON.stringify(input), signal })
-        if (!answer.ok) throw new Error(`the bank answered ${answer.status}`)
-        return (await answer.json()) as { readonly receipt: string }
+        const response = await fetch(`${bank}/${name}`, {
+          method: 'POST',
+          headers,
+          body: JSON.stringify(input),
+          signal,
+        })
+        if (!response.ok) throw new Error(`the bank answered ${response.status}`)
+        return (await response.json()) as { readonly receipt: string }
       },
       once: { receipt: ({ receipt }) => receipt, ...(keyForMs !== undefined && { keyForMs }) },
       leaseMs,
@@ -57,30 +62,30 @@ function workOf<Tx extends TaskWriter>(space: WorldSpace<Tx>, bank: string): Wor
   return { world, refund: define('refund', 24 * 60 * 60_000), transfer: define('transfer') }
 }
 
-interface Apart {
+interface WorkerProcessOptions {
   readonly node: string
   readonly bank: string
 }
 
-/** The program of the worker that is killed. It runs in a process of its own. */
-export async function workApart({ node, bank }: Apart): Promise<void> {
-  // The demo has ended, however that happened.
+/** The entry point of the worker that gets killed. It runs in its own process. */
+export async function runWorkerProcess({ node, bank }: WorkerProcessOptions): Promise<void> {
+  // Exit with the demo, however it ends.
   process.on('disconnect', () => process.exit())
   if (!process.connected) return
   const client = await connect({ node, agent: cast.cairo })
-  await workOf(client.space(shop), bank).world.work()
+  await defineWorker(client.space(shop), bank).world.work()
 }
 
-function startApart(given: Apart): ChildProcess {
-  const program = `import(${JSON.stringify(import.meta.url)}).then((it) => it.${workApart.name}(${JSON.stringify(given)}))`
+function spawnWorker(options: WorkerProcessOptions): ChildProcess {
+  const program = `import(${JSON.stringify(import.meta.url)}).then((it) => it.${runWorkerProcess.name}(${JSON.stringify(options)}))`
   return spawn(process.execPath, ['--eval', program], { stdio: ['ignore', 'ignore', 'inherit', 'ipc'] })
 }
 
-/** A bank that keeps a book of its payments, which is how everybody can see what really happened. */
+/** A fake bank. Its ledger of payments shows what really happened. */
 export class Bank implements AsyncDisposable {
   readonly book: Payment[] = []
   url: string = ''
-  /** Called when a payment is in the book, and its answer not sent yet. */
+  /** Called after a payment is recorded and before the response is sent. */
   paid: () => void = () => undefined
   readonly #server = createServer((request, response) => {
     let body = ''
@@ -101,10 +106,10 @@ export class Bank implements AsyncDisposable {
   }
 
   #pay(url: string, key: string, refund: Refund): Payment {
-    const known = url === '/refund' ? this.book.find((payment) => payment.key === key) : undefined
-    if (known !== undefined) {
-      known.asked += 1
-      return known
+    const existing = url === '/refund' ? this.book.find((payment) => payment.key === key) : undefined
+    if (existing !== undefined) {
+      existing.asked += 1
+      return existing
     }
     const payment = { ...refund, key, receipt: `re_${this.book.length + 51}`, asked: 1 }
     this.book.push(payment)
@@ -122,12 +127,12 @@ export class Bank implements AsyncDisposable {
   }
 }
 
-interface Found extends Played {
+interface TaskDemoResult extends DemoResult {
   readonly book: readonly Payment[]
 }
 
-export function demoTasks(call: Call): Promise<Answer | undefined> {
-  return perform(call, play)
+export function demoTasks(call: Call): Promise<CommandResult | undefined> {
+  return runDemo(call, play)
 }
 
 interface Kill {
@@ -136,13 +141,13 @@ interface Kill {
   readonly add: () => Promise<unknown>
 }
 
-/** Has the worker at cairo do a refund, and kills it before it hears that the bank has paid. */
+/** Lets the worker at cairo run a refund, and kills it before it receives the bank's response. */
 async function killWhilePaying(stage: Stage, node: string, bank: Bank, { scene, order, add }: Kill): Promise<void> {
-  const worker = startApart({ node, bank: bank.url })
+  const worker = spawnWorker({ node, bank: bank.url })
   const ended = once(worker, 'exit')
   try {
     bank.paid = () => worker.kill('SIGKILL')
-    // The worker starts while the scene is read.
+    // The worker starts up while the user reads the scene.
     await stage.scene(scene)
     await add()
     await stage.until(() => worker.signalCode !== null || worker.exitCode !== null)
@@ -156,17 +161,17 @@ async function killWhilePaying(stage: Stage, node: string, bank: Bank, { scene, 
 }
 
 /** The scenes in which a refund happens once although its worker is killed. */
-export async function refundOnce(stage: Stage, { nodes: { oslo, lima }, urls }: Scenery, bank: Bank): Promise<void> {
+export async function refundOnce(stage: Stage, { nodes: { oslo, lima }, urls }: DemoFleet, bank: Bank): Promise<void> {
   const scene = 'A customer wants a refund for order 9. The bank pays, and the worker dies before it hears of it.'
-  const { refund } = workOf(oslo.space(shop), bank.url)
+  const { refund } = defineWorker(oslo.space(shop), bank.url)
   const add = () => refund.add({ order: '9', amount: 40 })
   await killWhilePaying(stage, urls.cairo, bank, { scene, order: '9', add })
   const idle = new AbortController()
-  const working = workOf(lima.space(shop), bank.url).world.work({ signal: idle.signal })
+  const working = defineWorker(lima.space(shop), bank.url).world.work({ signal: idle.signal })
   try {
     let receipt: string | undefined
     const tookMs = await stage.took(async () => {
-      receipt = (await oslo.space(shop).tasks.get('refund/9', { waitMs: patienceMs, signal: stage.stop }))?.receipt
+      receipt = (await oslo.space(shop).tasks.get('refund/9', { waitMs: sceneTimeoutMs, signal: stage.stop }))?.receipt
     })
     await stage.line(
       `bob at lima   takes over, and asks the bank again after ${durationText(tookMs)}, with the key that cyd had used`,
@@ -181,13 +186,13 @@ export async function refundOnce(stage: Stage, { nodes: { oslo, lima }, urls }: 
   }
 }
 
-async function play(stage: Stage, scenery: Scenery): Promise<Found> {
+async function play(stage: Stage, scenery: DemoFleet): Promise<TaskDemoResult> {
   const { oslo, lima } = scenery.nodes
   await using bank = await Bank.open()
   await refundOnce(stage, scenery, bank)
 
   const scene = 'Another bank knows no keys: it would pay each request. It happens again, with order 10.'
-  const { transfer } = workOf(oslo.space(shop), bank.url)
+  const { transfer } = defineWorker(oslo.space(shop), bank.url)
   const add = () => transfer.add({ order: '10', amount: 25 })
   await killWhilePaying(stage, scenery.urls.cairo, bank, { scene, order: '10', add })
 
@@ -195,21 +200,21 @@ async function play(stage: Stage, scenery: Scenery): Promise<Found> {
     'Nothing can tell now whether the bank has paid. So nobody asks it again, and a person has to look:',
   )
   const { tasks } = oslo.space(shop)
-  const asking = await tasks.get('transfer/10', { waitMs: patienceMs, signal: stage.stop })
-  await inStep(stage, { oslo, lima })
-  for (const line of wrapped(`${asking?.id}: ${asking?.says}`, columns)) await stage.line(`| ${line}`)
+  const escalated = await tasks.get('transfer/10', { waitMs: sceneTimeoutMs, signal: stage.stop })
+  await waitUntilSynced(stage, { oslo, lima })
+  for (const line of wrapText(`${escalated?.id}: ${escalated?.says}`, columns)) await stage.line(`| ${line}`)
   const ids = [oslo, lima].map(async (node) => (await node.space(shop).tasks.get('transfer/10'))?.question?.conflict)
   const [id, same] = await Promise.all(ids)
-  const isOne = asking?.question?.why === 'unknown' && id !== undefined && id === same
+  const isOne = escalated?.question?.why === 'unknown' && id !== undefined && id === same
   await stage.finding(isOne, 'It is one question, and every node has it.')
-  const [found] = bank.of('10')
-  const answer = `done ${found?.receipt}`
+  const [payment] = bank.of('10')
+  const answer = `done ${payment?.receipt}`
   const reason = 'it is in the book of the bank'
-  await oslo.space(shop).as({ agent: person, reason }).tasks.answer('transfer/10', answer)
-  await stage.line(`${person}           finds the payment in the book of the bank, and answers: ${answer}`)
+  await oslo.space(shop).as({ agent: operator, reason }).tasks.answer('transfer/10', answer)
+  await stage.line(`${operator}           finds the payment in the book of the bank, and answers: ${answer}`)
 
   await stage.scene('The book of the bank, and what the shop has on record at lima:')
-  await inStep(stage, { oslo, lima })
+  await waitUntilSynced(stage, { oslo, lima })
   for (const { order, amount, receipt } of bank.book) {
     const task = await lima.space(shop).tasks.get(order === '9' ? 'refund/9' : 'transfer/10')
     const isSame = task?.state === 'done' && task.receipt === receipt

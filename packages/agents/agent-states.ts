@@ -1,19 +1,19 @@
-/** Paid agents as they are on record: their state, the reason for it, their holds and revisions. */
+/** Operations on the records of paid agents: their state and its cause, their holds, and their revisions. */
 import { SkeinError } from '../../src/base/errors.ts'
 import { durationText, valueText } from '../../src/base/readable.ts'
 import { holdsIn, planIn, type AgentRecord, type Holds } from './agent.ts'
-import { fileIn, revisionsIn, type Revision } from './changes.ts'
+import { manifestFieldsOf, parseRevisions, type Revision } from './changes.ts'
 import { agentPhase } from './conditions.ts'
 import { chatPrefix } from './payment.ts'
-import { revertsAt, rolloutIn } from './rollout.ts'
-import { causeOf, paragraph, type AgentEvidence } from './why.ts'
+import { revertsAt, parseRollout } from './rollout.ts'
+import { causeOf, formatDiagnosis, type AgentEvidence } from './why.ts'
 import type { Fields } from '../../src/base/value.ts'
 import type { SpaceHandle } from '../../src/node/api/space-handle.ts'
-import { may, must, type Caller } from '../../src/service/access-rights.ts'
+import { hasPermission, requirePermission, type Caller } from '../../src/service/access-rights.ts'
 import { authorOf, writeAll, writesOf, type Authored } from './files.ts'
-import { agentEvidence, holdKey, keepingIn, recordOf, wantKey } from './agent-records.ts'
+import { agentEvidence, holdKey, readControllerStatus, recordOf, desiredKey } from './agent-records.ts'
 import { DriftReport } from '../world/report.ts'
-import { driftThing } from '../world/thing.ts'
+import { describeResource } from '../world/thing.ts'
 import type { details } from './operations.ts'
 import type { ValueOf } from '../../src/base/schema.ts'
 import type { Service } from '../../src/service/service.ts'
@@ -24,10 +24,10 @@ interface AgentQuery {
   readonly name: string
 }
 
-function known(service: Service, caller: Caller, { space, name: id }: AgentQuery): AgentEvidence {
-  must(caller, 'read', space, wantKey('agent', id))
+function requireAgent(service: Service, caller: Caller, { space, name: id }: AgentQuery): AgentEvidence {
+  requirePermission(caller, 'read', space, desiredKey('agent', id))
   const handle = service.known(space)
-  const evidence = agentEvidence(handle, id, keepingIn(handle))
+  const evidence = agentEvidence(handle, id, readControllerStatus(handle))
   if (evidence !== undefined) return evidence
   throw new SkeinError('not_found', `there is no agent ${id} on record in space ${space}`, { agent: id })
 }
@@ -35,25 +35,25 @@ function known(service: Service, caller: Caller, { space, name: id }: AgentQuery
 export type AgentDetails = ValueOf<typeof details>
 export type AgentReason = Omit<AgentDetails, 'record' | 'holds' | 'owns' | 'rollout' | 'revertsAt'>
 
-export async function whyAgent(service: Service, caller: Caller, query: AgentQuery): Promise<AgentReason> {
-  const evidence = known(service, caller, query)
+export async function explainAgent(service: Service, caller: Caller, query: AgentQuery): Promise<AgentReason> {
+  const evidence = requireAgent(service, caller, query)
   const cause = causeOf(evidence)
   const part = { space: query.space, kind: cause?.part ?? '', id: query.name }
   const planned = part.kind === '' ? undefined : await plannedFor(service, caller, part)
   return {
     phase: agentPhase(evidence),
-    says: paragraph(evidence, cause, planned) + chatAdvice(service.known(query.space), evidence.agent),
+    says: formatDiagnosis(evidence, cause, planned) + chatAdvice(service.known(query.space), evidence.agent),
     ...(cause !== undefined && { cause }),
     conditions: evidence.conditions,
   }
 }
 
-/** How the customer of an agent gets a link to the chat, if there is none. */
+/** Returns advice on how to give the agent's customer a chat link, if they have none. */
 function chatAdvice(space: SpaceHandle, { agent, plan, billing }: AgentRecord): string {
   if (billing?.subscription === undefined) return ''
   const [{ link }, { hire }] = [
     recordOf(space, chatPrefix + agent),
-    planIn(recordOf(space, wantKey('plan', plan))) ?? {},
+    planIn(recordOf(space, desiredKey('plan', plan))) ?? {},
   ]
   const send = `\`skein agents link ${agent}\` sends one.`
   if (hire?.chat === undefined)
@@ -61,19 +61,19 @@ function chatAdvice(space: SpaceHandle, { agent, plan, billing }: AgentRecord): 
   return link === '' ? ` The link to its chat was taken back: ${send}` : ''
 }
 
-/** The next step of Skein for a part, and its time. */
+/** Describes the next planned step for a child resource, and when it is due. */
 async function plannedFor(
   service: Service,
   caller: Caller,
   query: { readonly space: string; readonly kind: string; readonly id: string },
 ): Promise<string | undefined> {
-  if (!may(caller, 'read', query.space, `seen/${query.kind}/${query.id}`)) return undefined
+  if (!hasPermission(caller, 'read', query.space, `seen/${query.kind}/${query.id}`)) return undefined
   try {
-    const { repairs, next } = await driftThing(service, caller, query)
+    const { repairs, next } = await describeResource(service, caller, query)
     const leftText = (atMs: number): string => durationText(Math.max(0, atMs - service.node.now()))
     if (repairs.some(({ state }) => state === 'running')) return 'An attempt is under way'
-    const [again] = repairs.flatMap(({ waitsUntil }) => waitsUntil ?? [])
-    if (again !== undefined) return `The next attempt is in ${leftText(again)}`
+    const [retryAtMs] = repairs.flatMap(({ waitsUntil }) => waitsUntil ?? [])
+    if (retryAtMs !== undefined) return `The next attempt is in ${leftText(retryAtMs)}`
     return next[0] && `Skein looks again in ${leftText(next[0].atMs)} at the latest`
   } catch (error) {
     if (error instanceof SkeinError && error.code === 'not_found') return undefined
@@ -82,23 +82,23 @@ async function plannedFor(
 }
 
 export async function agentDetails(service: Service, caller: Caller, query: AgentQuery): Promise<AgentDetails> {
-  const why = await whyAgent(service, caller, query)
+  const explanation = await explainAgent(service, caller, query)
   const { space: inSpace, name: id } = query
   const space = service.known(inSpace)
   const report = new DriftReport(space, caller, () => service.node.tasks.names(inSpace))
-  const kinds = (await report.kinds()).filter((kind) => may(caller, 'read', inSpace, `seen/${kind}/${id}`))
-  const record = recordOf(space, wantKey('agent', id))
-  const plan = recordOf(space, wantKey('plan', valueText(record['plan'])))
-  const [rollout, atMs] = [rolloutIn(plan), revertsAt(id, plan, why.conditions)]
+  const kinds = (await report.kinds()).filter((kind) => hasPermission(caller, 'read', inSpace, `seen/${kind}/${id}`))
+  const record = recordOf(space, desiredKey('agent', id))
+  const plan = recordOf(space, desiredKey('plan', valueText(record['plan'])))
+  const [rollout, atMs] = [parseRollout(plan), revertsAt(id, plan, explanation.conditions)]
   return {
-    ...why,
+    ...explanation,
     record,
     ...(rollout && { rollout }),
     ...(atMs !== undefined && { revertsAt: atMs }),
     holds: holdsIn(recordOf(space, holdKey(id))),
     owns: kinds.flatMap((kind) =>
-      Object.entries(report.known(kind, id)?.looks ?? {}).flatMap(([system, found]) =>
-        found.map((one) => ({ kind, system, thing: one.id })),
+      Object.entries(report.known(kind, id)?.looks ?? {}).flatMap(([system, resources]) =>
+        resources.map((resource) => ({ kind, system, thing: resource.id })),
       ),
     ),
   }
@@ -106,9 +106,9 @@ export async function agentDetails(service: Service, caller: Caller, query: Agen
 
 export function agentHistory(service: Service, caller: Caller, { space, name: id }: AgentQuery): readonly Revision[] {
   const key = `history/agent/${id}`
-  must(caller, 'read', space, key)
+  requirePermission(caller, 'read', space, key)
   const handle = service.known(space)
-  if (handle.has(key, 'log')) return revisionsIn(handle.read(key, 'log')?.value)
+  if (handle.has(key, 'log')) return parseRevisions(handle.read(key, 'log')?.value)
   throw new SkeinError('not_found', `there is no agent ${id} on record in space ${space}`, { agent: id })
 }
 
@@ -116,24 +116,24 @@ type HoldQuery = AgentQuery & Authored & { readonly hold: keyof Holds }
 
 export async function holdAgent(service: Service, caller: Caller, query: HoldQuery): Promise<Holds> {
   const { name: id, hold } = query
-  known(service, caller, query)
+  requireAgent(service, caller, query)
   const fields = { [hold]: authorOf(service, caller, query) }
   return writeHold(service, caller, query, { key: holdKey(id), type: 'record', op: 'set', fields })
 }
 
-/** To start an agent also ends its deletion, as long as its record is there. */
+/** Releases a hold. Starting an agent also cancels its deletion, as long as its record still exists. */
 export async function releaseAgent(service: Service, caller: Caller, query: HoldQuery): Promise<Holds> {
   const { name: id, hold } = query
-  const { agent } = known(service, caller, query)
+  const { agent } = requireAgent(service, caller, query)
   if (hold === 'stop' && agent.deleting !== undefined) {
     const reason = query.reason ?? 'not deleted after all'
-    await change(service, caller, { ...query, reason }, ({ deleting: _deleting, ...kept }) => kept)
+    await editAgent(service, caller, { ...query, reason }, ({ deleting: _deleting, ...rest }) => rest)
   }
   return writeHold(service, caller, query, { key: holdKey(id), type: 'record', op: 'unset', paths: [hold] })
 }
 
 async function writeHold(service: Service, caller: Caller, query: HoldQuery, write: KeyedOperation): Promise<Holds> {
-  must(caller, 'write', query.space, write.key)
+  requirePermission(caller, 'write', query.space, write.key)
   await writeAll(service, caller, query, [write])
   return holdsIn(recordOf(service.known(query.space), write.key))
 }
@@ -143,45 +143,45 @@ export async function deleteAgent(
   caller: Caller,
   query: AgentQuery & Authored,
 ): Promise<AgentDetails> {
-  const { agent } = known(service, caller, query)
+  const { agent } = requireAgent(service, caller, query)
   const { by, at } = authorOf(service, caller, query)
   if (agent.deleting === undefined) {
     const reason = query.reason ?? 'deleted'
-    await change(service, caller, { ...query, reason }, (record) => ({ ...record, deleting: { by, at } }))
+    await editAgent(service, caller, { ...query, reason }, (record) => ({ ...record, deleting: { by, at } }))
   }
   return agentDetails(service, caller, query)
 }
 
-/** Writes an old revision as a new one. It touches neither the host, payment nor holds. */
+/** Restores an old revision as a new one. The host, billing and holds are not affected. */
 export async function rollbackAgent(
   service: Service,
   caller: Caller,
   query: AgentQuery & Authored & { readonly to?: number },
 ): Promise<readonly Revision[]> {
-  known(service, caller, query)
+  requireAgent(service, caller, query)
   const { name: id, to } = query
-  const all = agentHistory(service, caller, query)
-  const old = to === undefined ? all.at(-2) : all.findLast(({ number }) => number === to)
+  const revisions = agentHistory(service, caller, query)
+  const old = to === undefined ? revisions.at(-2) : revisions.findLast(({ number }) => number === to)
   if (old === undefined) {
-    const numbers = all.map(({ number }) => number).join(', ')
+    const numbers = revisions.map(({ number }) => number).join(', ')
     throw new SkeinError('not_found', `${id} has no revision ${to ?? 'before this one'}. There are ${numbers}`)
   }
   const reason = query.reason ?? `back to revision ${old.number}`
-  await change(service, caller, { ...query, reason }, (record) => {
-    const notes = Object.entries(record).filter(([name]) => name === 'billing' || !(name in fileIn(record)))
+  await editAgent(service, caller, { ...query, reason }, (record) => {
+    const notes = Object.entries(record).filter(([name]) => name === 'billing' || !(name in manifestFieldsOf(record)))
     return { ...old.fields, ...Object.fromEntries(notes) }
   })
   return agentHistory(service, caller, query)
 }
 
-async function change(
+async function editAgent(
   service: Service,
   caller: Caller,
   query: AgentQuery & Authored,
   edit: (record: Fields) => Fields,
 ): Promise<void> {
-  const key = wantKey('agent', query.name)
-  must(caller, 'write', query.space, key)
+  const key = desiredKey('agent', query.name)
+  requirePermission(caller, 'write', query.space, key)
   const handle = service.known(query.space)
   const before = recordOf(handle, key)
   const edited = { kind: 'agent', id: query.name, does: 'change', before, after: edit(before) } as const

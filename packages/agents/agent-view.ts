@@ -1,8 +1,8 @@
-/** How agents are shown to programs and people. */
+/** The public view of agents. */
 import type { agent } from './operations.ts'
 import type { ValueOf } from '../../src/base/schema.ts'
 
-/** In the order of the list. */
+/** The states, in listing order. */
 export const agentStates = ['stuck', 'working', 'idle', 'unknown', 'away'] as const
 export type AgentState = (typeof agentStates)[number]
 
@@ -10,7 +10,7 @@ export type AgentView = ValueOf<typeof agent>
 
 export interface AgentPage {
   readonly agents: readonly AgentView[]
-  /** Of all agents, whatever the state that was asked for. */
+  /** Counts over all agents, regardless of the state filter. */
   readonly counts: Readonly<Record<AgentState, number>>
   readonly cursor: string | undefined
 }

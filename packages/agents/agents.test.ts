@@ -1,15 +1,15 @@
 import type { Fields } from '../../src/base/value.ts'
 import { describe, expect, test } from 'vitest'
-import { nothingKnown, type Difference, type Known } from '../../src/tasks/drift/difference.ts'
+import { emptyRecordedState, type Difference, type RecordedState } from '../../src/tasks/drift/difference.ts'
 import { check } from '../../src/base/schema.ts'
 import { agentIn, agentSchema, checkWithPlan, holdsIn, planIn, planSchema, withPlan } from './agent.ts'
 import type { AgentRecord, AgentPlan } from './agent.ts'
 import { conditionsOf, agentPhase } from './conditions.ts'
-import type { Condition, Conditions, Observed, SeenPart } from './conditions.ts'
-import { beginLooking, looksUntil } from './first-day.ts'
-import { hostFor, partsOf, type Situation } from './parts.ts'
-import { beginRollout, planFor, rolloutIn, rolloutOf } from './rollout.ts'
-import { causeOf, paragraph, type AgentEvidence } from './why.ts'
+import type { Condition, Conditions, AgentObservation, SeenPart } from './conditions.ts'
+import { beginObserveOnly, observeOnlyUntil } from './first-day.ts'
+import { chooseHost, childResourcesOf, type AgentContext } from './parts.ts'
+import { beginRollout, planFor, parseRollout, advanceRollout } from './rollout.ts'
+import { causeOf, formatDiagnosis, type AgentEvidence } from './why.ts'
 
 const bea: AgentRecord = {
   agent: 'bea',
@@ -95,10 +95,13 @@ describe('the files', () => {
   })
 })
 
-function known(fields: Known['looks'][string][number]['fields'], drift: Known['drift'] = []): { known: Known } {
-  return { known: { ...nothingKnown, looks: { system: [{ id: 'x', fields }] }, drift } }
+function known(
+  fields: RecordedState['looks'][string][number]['fields'],
+  drift: RecordedState['drift'] = [],
+): { known: RecordedState } {
+  return { known: { ...emptyRecordedState, looks: { system: [{ id: 'x', fields }] }, drift } }
 }
-const well: Observed['seen'] = {
+const well: AgentObservation['seen'] = {
   access: known({ status: 'active' }),
   'runtime-node-1': known({ image: 'assistant:1.4' }),
   key: known({ models: { small: 'eu-main' } }),
@@ -107,11 +110,11 @@ const well: Observed['seen'] = {
 const dayMs = 86_400_000
 const minuteMs = 60_000
 
-function look(given: Partial<Observed>): Conditions {
+function look(given: Partial<AgentObservation>): Conditions {
   return conditionsOf({ agent: bea, plan: pro, holds: {}, before: {}, seen: well, nowMs: dayMs, ...given })
 }
 
-function phase(given: Partial<Observed>): string {
+function phase(given: Partial<AgentObservation>): string {
   const all = { agent: bea, holds: {}, ...given }
   return agentPhase({ ...all, conditions: look(given) })
 }
@@ -120,7 +123,7 @@ describe('conditions', () => {
   test('an agent is ready when all of them hold, and degraded when one fails later', () => {
     const ready = look({})
     expect(Object.values(ready).map(({ is }) => is)).toEqual(Array(6).fill('yes'))
-    const seen = { ...well, telegram: { ...well['telegram'], known: nothingKnown, error: 'webhook answers 502' } }
+    const seen = { ...well, telegram: { ...well['telegram'], known: emptyRecordedState, error: 'webhook answers 502' } }
     expect(look({ seen, before: ready, nowMs: 2 * dayMs })).toMatchObject({
       Paid: { is: 'yes', since: dayMs },
       Reachable: { is: 'no', since: 2 * dayMs, reason: 'channel_fails', says: 'telegram: webhook answers 502' },
@@ -144,12 +147,12 @@ describe('conditions', () => {
     expect(phase({ seen })).toBe('unpaid')
   })
 
-  test.each<[string, Partial<Observed>, Partial<Condition>]>([
+  test.each<[string, Partial<AgentObservation>, Partial<Condition>]>([
     ['Running', { goneHost: 'node-1' }, { is: 'unknown', reason: 'host_gone' }],
     ['Running', { goneHost: 'node-2' }, { is: 'unknown', reason: 'moving' }],
     [
       'Running',
-      { seen: { ...well, 'runtime-node-1': { known: nothingKnown, error: 'no such image' } } },
+      { seen: { ...well, 'runtime-node-1': { known: emptyRecordedState, error: 'no such image' } } },
       { is: 'no', says: 'no such image' },
     ],
     ['Running', { seen: { ...well, 'runtime-node-2': known({}) } }, { is: 'yes', reason: 'copy' }],
@@ -167,16 +170,23 @@ const no: Condition = { is: 'no', since: 0, reason: 'test', says: '' }
 const unknown: Condition = { ...no, is: 'unknown' }
 const all = ['access', 'key', 'runtime-node-1', 'telegram']
 
-function parts(given: Partial<Situation>): readonly string[] | undefined {
-  return partsOf({ agent: bea, plan: pro, holds: {}, conditions, begun: all, left: [], nowMs: 1, ...given })?.map(
-    ({ kind }) => kind,
-  )
+function parts(given: Partial<AgentContext>): readonly string[] | undefined {
+  return childResourcesOf({
+    agent: bea,
+    plan: pro,
+    holds: {},
+    conditions,
+    begun: all,
+    left: [],
+    nowMs: 1,
+    ...given,
+  })?.map(({ kind }) => kind)
 }
 
 describe('parts', () => {
   const stopped = ['access', 'key', 'telegram']
   const deleting = { ...bea, deleting: { at: 0, by: 'ann' } }
-  test.each<[string, Partial<Situation>, readonly string[] | undefined]>([
+  test.each<[string, Partial<AgentContext>, readonly string[] | undefined]>([
     ['a new agent without payment', { begun: [], conditions: {} }, ['access']],
     [
       'one that has paid, before its container runs',
@@ -201,7 +211,7 @@ describe('parts', () => {
   })
 
   test('a runtime has all of its fields, so that one which leaves the file is a difference', () => {
-    const all = partsOf({ agent: bea, plan: pro, holds: {}, conditions, begun: [], left: [], nowMs: 1 })
+    const all = childResourcesOf({ agent: bea, plan: pro, holds: {}, conditions, begun: [], left: [], nowMs: 1 })
     expect(all?.find(({ kind }) => kind === 'runtime-node-1')?.fields).toEqual({
       image: 'assistant:1.4',
       command: null,
@@ -215,8 +225,8 @@ describe('parts', () => {
   test('things outside of an agent follow its payment, so that a CRM needs no program for that', () => {
     const crm = { status: '{status}', plan: '{plan}', seats: '{seats}', name: '{name}' }
     const given = { agent: { ...bea, seats: 3 }, holds: {}, conditions, begun: [], left: [], nowMs: 1 }
-    const fieldsOf = (seen: Observed['seen'], more: object = {}): unknown =>
-      partsOf({ ...given, plan: { ...pro, outside: { crm }, ...more }, seen })?.find(
+    const fieldsOf = (seen: AgentObservation['seen'], more: object = {}): unknown =>
+      childResourcesOf({ ...given, plan: { ...pro, outside: { crm }, ...more }, seen })?.find(
         ({ kind }) => kind === 'outside-crm',
       )?.fields
     const fields = { status: 'active', plan: 'pro', seats: '3', name: '{name}', due: null }
@@ -227,9 +237,9 @@ describe('parts', () => {
 
   test('a new agent goes to the host with the fewest agents that can run it', () => {
     const hosts = ['node-1', 'node-2', 'node-3'].map((host) => ({ host, kind: host === 'node-3' ? 'pm2' : 'docker' }))
-    expect(hostFor(withPlan(bea, pro), [bea], hosts)).toBe('node-2')
-    expect(hostFor({ ...bea, runtime: { host: 'node-9' } }, [], hosts)).toBe('node-9')
-    expect(hostFor({ ...bea, runtime: { command: ['node'] } }, [], hosts)).toBe('node-3')
+    expect(chooseHost(withPlan(bea, pro), [bea], hosts)).toBe('node-2')
+    expect(chooseHost({ ...bea, runtime: { host: 'node-9' } }, [], hosts)).toBe('node-9')
+    expect(chooseHost({ ...bea, runtime: { command: ['node'] } }, [], hosts)).toBe('node-3')
   })
 })
 
@@ -241,7 +251,7 @@ test('a changed plan reaches one agent, a tenth and then the rest, and is taken 
   let record = { ...next, ...beginRollout({ ...pro } as unknown as Fields, 'a-7', 0) } as unknown as Fields
   const count = (): number => names.filter((name) => planFor(name, record)?.runtime?.image === 'assistant:1.5').length
   const go = (nowMs: number, all = agents): number => {
-    record = { ...record, ...rolloutOf(record, all, nowMs) }
+    record = { ...record, ...advanceRollout(record, all, nowMs) }
     return count()
   }
   expect([count(), planFor('a-7', record)?.runtime?.image]).toEqual([1, 'assistant:1.5'])
@@ -255,7 +265,7 @@ test('a changed plan reaches one agent, a tenth and then the rest, and is taken 
   expect(go(8 * minuteMs, failing)).toBe(tenth)
   const before = record
   expect(go(13 * minuteMs, failing)).toBe(0)
-  expect(rolloutIn(record)?.stopped).toBe('a-7 is degraded since it has the plan: Running: it keeps ending')
+  expect(parseRollout(record)?.stopped).toBe('a-7 is degraded since it has the plan: Running: it keeps ending')
 
   record = before
   const asking = { agent: 'a-7', conditions: { Ready: { ...ill, reason: 'asks' } } }
@@ -263,15 +273,15 @@ test('a changed plan reaches one agent, a tenth and then the rest, and is taken 
 
   record = before
   expect(go(13 * minuteMs)).toBe(100)
-  expect(rolloutOf(record, agents, 99 * minuteMs)).toBeUndefined()
+  expect(advanceRollout(record, agents, 99 * minuteMs)).toBeUndefined()
 })
 
 describe('why', () => {
-  const runtime = (part: Partial<SeenPart>): Observed['seen'] => ({
+  const runtime = (part: Partial<SeenPart>): AgentObservation['seen'] => ({
     ...well,
-    'runtime-node-1': { known: nothingKnown, ...part },
+    'runtime-node-1': { known: emptyRecordedState, ...part },
   })
-  const drift = (kind: Difference['class']): Known['drift'] => [
+  const drift = (kind: Difference['class']): RecordedState['drift'] => [
     { class: kind, why: kind, triage: 'drift', would: 'restart' } as Difference,
   ]
   const hanging = known({ image: 'assistant:1.4' }, drift('stuck'))
@@ -280,7 +290,7 @@ describe('why', () => {
   const stop = { by: 'ann', at: 0, reason: 'incident 12' }
 
   // The later ones of several causes are symptoms of the first.
-  test.each<[string, string, Partial<Observed & AgentEvidence>]>([
+  test.each<[string, string, Partial<AgentObservation & AgentEvidence>]>([
     ['a deletion', 'deleting', { agent: { ...bea, deleting: { at: 0, by: 'ann' } }, holds: { stop } }],
     ['a person who stopped it', 'stopped', { holds: { stop }, seen: {} }],
     ['a file that says stopped', 'stopped_by_file', { agent: { ...bea, state: 'stopped' } }],
@@ -294,7 +304,7 @@ describe('why', () => {
       'asks',
       {
         seen: runtime({
-          known: { ...nothingKnown, drift: [{ ...drift('missing')[0], question: 'q/1' } as Difference] },
+          known: { ...emptyRecordedState, drift: [{ ...drift('missing')[0], question: 'q/1' } as Difference] },
         }),
       },
     ],
@@ -306,7 +316,7 @@ describe('why', () => {
     [
       'a missing secret of the payment provider',
       'no_secret',
-      { seen: { ...well, access: { known: nothingKnown, failed: 'stripe: the secret stripe is missing' } } },
+      { seen: { ...well, access: { known: emptyRecordedState, failed: 'stripe: the secret stripe is missing' } } },
     ],
     [
       'an image that does not exist',
@@ -357,17 +367,17 @@ describe('why', () => {
     }
     const cause = causeOf(evidence)
     expect(cause?.reason ?? 'ready').toBe(reason)
-    expect(paragraph(evidence, cause)).toMatch(/^bea (?:is|has been) .*\.$/)
+    expect(formatDiagnosis(evidence, cause)).toMatch(/^bea (?:is|has been) .*\.$/)
   })
 })
 
 test('the first keeper of a space says how long all of them only look, until a person decides', () => {
-  const old = beginLooking(undefined, 'node-1', 'after 1d', 0)
-  expect([looksUntil(undefined), looksUntil(old)]).toEqual([0, dayMs])
-  expect(beginLooking(old, 'node-2', 'never', 9)).toBeUndefined()
+  const old = beginObserveOnly(undefined, 'node-1', 'after 1d', 0)
+  expect([observeOnlyUntil(undefined), observeOnlyUntil(old)]).toEqual([0, dayMs])
+  expect(beginObserveOnly(old, 'node-2', 'never', 9)).toBeUndefined()
   // The node of a new host did not know the entry yet, and got it later.
-  const both = { begun: { ...old?.begun, ...beginLooking({}, 'node-2', 'never', 9)?.begun } }
-  expect(looksUntil(both)).toBe(dayMs)
-  expect(looksUntil(beginLooking(both, 'node-1', 'now', 99))).toBe(0)
-  expect(looksUntil({ ...both, until: 7 })).toBe(7)
+  const both = { begun: { ...old?.begun, ...beginObserveOnly({}, 'node-2', 'never', 9)?.begun } }
+  expect(observeOnlyUntil(both)).toBe(dayMs)
+  expect(observeOnlyUntil(beginObserveOnly(both, 'node-1', 'now', 99))).toBe(0)
+  expect(observeOnlyUntil({ ...both, until: 7 })).toBe(7)
 })

@@ -1,13 +1,13 @@
-/** The agents of the fleet: what they are doing, and those that are described by files. */
+/** CLI commands for the fleet's agents: listing their activity, and managing those that have manifests. */
 import { agentSchema, planSchema } from './agent.ts'
 import type { AgentPhase } from './conditions.ts'
 import { countText, valueText } from '../../src/base/readable.ts'
-import type { FileChange } from './files.ts'
+import type { ManifestChange } from './files.ts'
 import type { AgentState } from './agent-view.ts'
-import { documentsIn, sourceOf } from './read-files.ts'
-import type { AnswerOf } from '../../src/service/calls.ts'
-import { Refused, UsageError, numberOf, reasonOption } from '../cli/command.ts'
-import type { Answer, Call, Command, Options, Tone } from '../cli/command.ts'
+import { readManifests, sourceOf } from './read-files.ts'
+import type { ResponseOf } from '../../src/service/calls.ts'
+import { CommandRejectedError, UsageError, integerOption, reasonOption } from '../cli/command.ts'
+import type { CommandResult, Call, Command, Options, Tone } from '../cli/command.ts'
 import { programName } from '../cli/program.ts'
 import { agoText, padded } from '../cli/screen.ts'
 
@@ -32,10 +32,10 @@ export const agentsCommand: Command = {
   },
   examples: ['skein agents', 'skein agents fleet --state stuck'],
   async run(call) {
-    const query = { space: call.args[0], state: call.text('state'), limit: numberOf(call, 'limit') }
+    const query = { space: call.args[0], state: call.text('state'), limit: integerOption(call, 'limit') }
     const page = await call.client().call('agents', query)
     const nowMs = Date.now()
-    if (page.agents.some(({ phase }) => phase !== undefined)) return withFiles(page, nowMs)
+    if (page.agents.some(({ phase }) => phase !== undefined)) return formatWithPhases(page, nowMs)
     const rows = page.agents.map(({ agent, space, state, cause = '', task, seenAt }) => {
       const tone = tones[state]
       return [
@@ -48,32 +48,34 @@ export const agentsCommand: Command = {
       ]
     })
     const { stuck, ...others } = page.counts
-    const all = Object.values(others).reduce((sum, count) => sum + count, stuck)
+    const total = Object.values(others).reduce((sum, count) => sum + count, stuck)
     return {
       data: page,
       text: { columns: ['agent', 'space', 'state', 'task', 'seen', 'cause'], rows, none: 'no agents are reporting' },
-      ...(stuck > 0 && { note: `${stuck} of ${countText(all, 'agent')} ${stuck === 1 ? 'is' : 'are'} stuck` }),
+      ...(stuck > 0 && { note: `${stuck} of ${countText(total, 'agent')} ${stuck === 1 ? 'is' : 'are'} stuck` }),
       yes: stuck === 0,
     }
   },
 }
 
-/** Agents with files and others share one table. The state of an agent without a file stands in the place of a phase. */
-function withFiles(page: AnswerOf<'agents'>, nowMs: number): Answer {
-  // A keeper is present as an agent, and matters here only if it is stuck.
-  const shown = page.agents.filter(({ agent, state }) => state === 'stuck' || !agent.startsWith('keeper@'))
-  const rows = shown.map(({ agent, tenant = '', plan = '', phase, state, since, cause = '' }) => {
+/**
+ * Formats one table for agents with and without manifests. An agent without one shows its state in the phase column.
+ */
+function formatWithPhases(page: ResponseOf<'agents'>, nowMs: number): CommandResult {
+  // A controller publishes presence like an agent, but is listed only if it is stuck.
+  const listed = page.agents.filter(({ agent, state }) => state === 'stuck' || !agent.startsWith('keeper@'))
+  const rows = listed.map(({ agent, tenant = '', plan = '', phase, state, since, cause = '' }) => {
     const [text, tone] = [phase ?? state, tones[phase ?? state]]
     const ago = since === undefined ? '' : agoText(nowMs - since)
     return [agent, tenant, plan, tone === undefined ? text : { text, tone }, ago, cause]
   })
   const columns = ['agent', 'tenant', 'plan', 'phase', 'since', 'cause']
-  const isWell = page.agents.every(({ phase, state }) => state !== 'stuck' && !isIll(phase))
-  return { data: page, text: { columns, rows, none: '' }, yes: isWell }
+  const isHealthy = page.agents.every(({ phase, state }) => state !== 'stuck' && !needsAttention(phase))
+  return { data: page, text: { columns, rows, none: '' }, yes: isHealthy }
 }
 
-/** Somebody has to look at it. */
-function isIll(phase: AgentPhase | undefined): boolean {
+/** Reports whether the phase needs an operator's attention. */
+function needsAttention(phase: AgentPhase | undefined): boolean {
   return phase === 'degraded' || phase === 'needs_decision'
 }
 
@@ -84,8 +86,8 @@ export function agentSpace(call: Call): string {
   return call.text('space') ?? 'cloud'
 }
 
-/** The agent that the call names. */
-function named(call: Call) {
+/** Returns the space and name of the agent that the command refers to. */
+function targetAgent(call: Call) {
   return { space: agentSpace(call), name: call.args[0] ?? '' }
 }
 
@@ -105,7 +107,7 @@ const applyCommand: Command = {
   },
   examples: ['skein apply agents plans --dry-run', 'skein apply agents/ada.yaml --reason "a larger plan"'],
   async run(call) {
-    const documents = await documentsIn(call.args)
+    const documents = await readManifests(call.args)
     const [first = '', ...others] = call.args
     const prune = call.has('prune')
     if (prune && others.length > 0) throw new UsageError('--prune takes one directory at a time')
@@ -125,18 +127,20 @@ const applyCommand: Command = {
       .client()
       .call('applyAgents', request)
       .catch((error: unknown) => {
-        if (!(error instanceof Refused)) throw error
+        if (!(error instanceof CommandRejectedError)) throw error
         const { file, argument } = error.details
-        const place = typeof file === 'number' ? documents[file]?.at(argument) : undefined
+        const location = typeof file === 'number' ? documents[file]?.at(argument) : undefined
         const hint = error.code === 'invalid_argument' ? 'Correct the file.' : error.hint
-        throw place === undefined ? error : new Refused(error.code, `${place}: ${error.message}`, hint)
+        throw location === undefined
+          ? error
+          : new CommandRejectedError(error.code, `${location}: ${error.message}`, hint)
       })
-    const count = (does: FileChange['does']): number => data.changes.filter((one) => one.does === does).length
+    const count = (does: ManifestChange['does']): number => data.changes.filter((change) => change.does === does).length
     const [added, changed, deleted] = [count('add'), count('change'), count('delete')]
     const isSame = added + changed + deleted === 0
-    const again = `${programName} apply ${call.args.join(' ')}${prune ? ' --prune' : ''} --plan ${data.plan}`
+    const applyLine = `${programName} apply ${call.args.join(' ')}${prune ? ' --prune' : ''} --plan ${data.plan}`
     const note = dryRun
-      ? `${added} to add, ${changed} to change, ${deleted} to delete${isSame ? '' : `. To do exactly this: ${again}`}`
+      ? `${added} to add, ${changed} to change, ${deleted} to delete${isSame ? '' : `. To do exactly this: ${applyLine}`}`
       : `${added} added, ${changed} changed, ${deleted} being deleted`
     return {
       data,
@@ -149,56 +153,63 @@ const applyCommand: Command = {
 
 const signs = { add: '+', change: '~', delete: '-', nothing: ' ' } as const
 
-function changeLines(changes: readonly FileChange[]): readonly string[] {
+function changeLines(changes: readonly ManifestChange[]): readonly string[] {
   const names = changes.map(({ kind, id }) => (kind === 'plan' ? `plan ${id}` : id))
   const width = Math.max(...names.map((name) => name.length), 0)
   return changes.flatMap(({ does, fields, effect, left }, at) => {
     const name = padded(names[at] ?? '', width)
     const own = fields.filter(({ isLeft }) => isLeft !== true)
-    const given = own
+    const highlights = own
       .filter(({ field }) => ['tenant', 'plan', 'rights'].includes(field))
-      .map(({ field, to }) => (field === 'rights' ? `rights ${shown(to)}` : shown(to)))
-    const first = { add: [`new: ${given.join(', ')}`], delete: ['no file names it any more'], change: [], nothing: [] }[
-      does
-    ]
-    const changed = does === 'change' ? own.map(({ field, from, to }) => `${field}: ${shown(from)} → ${shown(to)}`) : []
-    const kept = fields
+      .map(({ field, to }) => (field === 'rights' ? `rights ${formatValue(to)}` : formatValue(to)))
+    const first = {
+      add: [`new: ${highlights.join(', ')}`],
+      delete: ['no file names it any more'],
+      change: [],
+      nothing: [],
+    }[does]
+    const changed =
+      does === 'change' ? own.map(({ field, from, to }) => `${field}: ${formatValue(from)} → ${formatValue(to)}`) : []
+    const skipped = fields
       .filter(({ isLeft }) => isLeft === true)
       .map(({ field, from, to }, index) => {
-        return `${field}: the file says ${shown(to)}, the record ${shown(from)}. ${left[index]}`
+        return `${field}: the file says ${formatValue(to)}, the record ${formatValue(from)}. ${left[index]}`
       })
     return [
       ...[...first, ...changed, ...(effect === undefined ? [] : [effect])].map(
         (text) => `${signs[does]} ${name}  ${text}`,
       ),
-      ...[...kept, ...left.slice(kept.length)].map((text) => `! ${name}  ${text}`),
+      ...[...skipped, ...left.slice(skipped.length)].map((text) => `! ${name}  ${text}`),
     ]
   })
 }
 
-function shown(value: unknown): string {
+function formatValue(value: unknown): string {
   return value === undefined ? 'nothing' : valueText(value)
 }
 
-/** A hold outranks the file, so the next apply of a pipeline cannot undo it. */
+/**
+ * Builds a command that sets or releases a hold. A hold overrides the manifest, so a pipeline's next apply cannot undo
+ * it.
+ */
 function holdCommand(
   verb: string,
-  does: 'holdAgent' | 'releaseAgent',
+  operation: 'holdAgent' | 'releaseAgent',
   hold: 'stop' | 'pause',
   says: string,
-  did: string,
+  confirmation: string,
 ): Command {
   return {
     name: `agents ${verb}`,
     says,
     args: [agent],
-    options: { ...(does === 'holdAgent' && reasonOption), ...inSpace },
-    examples: [`skein agents ${verb} ada${does === 'holdAgent' ? ' --reason "incident 12"' : ''}`],
+    options: { ...(operation === 'holdAgent' && reasonOption), ...inSpace },
+    examples: [`skein agents ${verb} ada${operation === 'holdAgent' ? ' --reason "incident 12"' : ''}`],
     async run(call) {
-      const data = await call.client().call(does, { ...named(call), hold, reason: call.text('reason') })
-      const { phase, says } = await call.client().call('whyAgent', named(call))
-      // Without the hold, it may still wait for somebody.
-      return { data, text: phase === 'needs_decision' ? says : `${call.args[0]} ${did}` }
+      const data = await call.client().call(operation, { ...targetAgent(call), hold, reason: call.text('reason') })
+      const { phase, says } = await call.client().call('whyAgent', targetAgent(call))
+      // Even without the hold, the agent may still be waiting for a decision.
+      return { data, text: phase === 'needs_decision' ? says : `${call.args[0]} ${confirmation}` }
     },
   }
 }
@@ -225,8 +236,8 @@ export const paidAgentCommands: readonly Command[] = [
     options: inSpace,
     examples: ['skein agents why ada'],
     async run(call) {
-      const data = await call.client().call('whyAgent', named(call))
-      return { data, text: data.says, yes: !isIll(data.phase) }
+      const data = await call.client().call('whyAgent', targetAgent(call))
+      return { data, text: data.says, yes: !needsAttention(data.phase) }
     },
   },
   {
@@ -235,7 +246,7 @@ export const paidAgentCommands: readonly Command[] = [
     args: [agent],
     options: inSpace,
     examples: ['skein agents history ada'],
-    run: async (call) => revisionTable(await call.client().call('agentHistory', named(call))),
+    run: async (call) => revisionTable(await call.client().call('agentHistory', targetAgent(call))),
   },
   {
     name: 'agents rollback',
@@ -245,7 +256,7 @@ export const paidAgentCommands: readonly Command[] = [
     options: { to: { takes: 'NUMBER', help: 'The revision (the one before).' }, ...reasonOption, ...inSpace },
     examples: ['skein agents rollback ada --to 12'],
     async run(call) {
-      const request = { ...named(call), to: numberOf(call, 'to'), reason: call.text('reason') }
+      const request = { ...targetAgent(call), to: integerOption(call, 'to'), reason: call.text('reason') }
       return revisionTable(await call.client().call('rollbackAgent', request))
     },
   },
@@ -273,23 +284,25 @@ export const paidAgentCommands: readonly Command[] = [
     options: { yes: { help: 'Delete it, and what it owns.' }, ...reasonOption, ...inSpace },
     examples: ['skein agents delete ada', 'skein agents delete ada --yes'],
     async run(call) {
-      const isSure = call.has('yes')
-      const data = await (isSure
-        ? call.client().call('deleteAgent', { ...named(call), reason: call.text('reason') })
-        : call.client().call('agent', named(call)))
+      const isConfirmed = call.has('yes')
+      const data = await (isConfirmed
+        ? call.client().call('deleteAgent', { ...targetAgent(call), reason: call.text('reason') })
+        : call.client().call('agent', targetAgent(call)))
       const owned = data.owns.map(({ kind, system, thing }) =>
         kind === 'access'
           ? `payment: ${thing} goes on until somebody ends it in ${system}`
           : `${kind}: ${thing} in ${system}`,
       )
       const [name = ''] = call.args
-      const said = isSure ? `${name} is being deleted` : `to delete it: ${programName} agents delete ${name} --yes`
-      return { data, text: owned.join('\n') || `${name} owns nothing outside`, note: said, yes: isSure }
+      const message = isConfirmed
+        ? `${name} is being deleted`
+        : `to delete it: ${programName} agents delete ${name} --yes`
+      return { data, text: owned.join('\n') || `${name} owns nothing outside`, note: message, yes: isConfirmed }
     },
   },
 ]
 
-function revisionTable(data: AnswerOf<'agentHistory'>): Answer {
+function revisionTable(data: ResponseOf<'agentHistory'>): CommandResult {
   const nowMs = Date.now()
   const rows = data.revisions.map(({ number, by, at, reason: why = '', fields }, index, all) => {
     const before = all[index - 1]?.fields

@@ -1,18 +1,28 @@
-/** Payments of customers, beside their agents and beside the receipts of effects. */
+/**
+ * CLI commands that list customers' payments with their agents, and reconcile payments and effect receipts with the
+ * provider.
+ */
 import { readFile } from 'node:fs/promises'
-import { systemName } from '../../src/tasks/task.ts'
-import type { AnswerOf } from '../../src/service/calls.ts'
-import { chatPrefix, moneyText, payBackByHand, payBackSecond, paysNow } from './payment.ts'
+import { systemTaskPrefix } from '../../src/tasks/task.ts'
+import type { ResponseOf } from '../../src/service/calls.ts'
+import { chatPrefix, moneyText, refundManually, refundSecondPayment, isSubscriptionPaying } from './payment.ts'
 import type { Stripe, StripeObject, Subscription } from '../world/systems/stripe.ts'
 import { countText } from '../../src/base/readable.ts'
-import { fieldsIn } from '../../src/base/value.ts'
+import { asFields } from '../../src/base/value.ts'
 import { ifFound } from '../cli/client.ts'
-import { Refused, UsageError, type Answer, type Call, type Command, type Tone } from '../cli/command.ts'
-import { operate } from '../cli/commands/entries.ts'
+import {
+  CommandRejectedError,
+  UsageError,
+  type CommandResult,
+  type Call,
+  type Command,
+  type Tone,
+} from '../cli/command.ts'
+import { applyEntryOperation } from '../cli/commands/entries.ts'
 import { agoText } from '../cli/screen.ts'
 import { configPath, readConfig } from '../cli/settings.ts'
 import { agentSpace, inSpace } from './commands.ts'
-import { pagesAfter } from '../cli/commands/audit.ts'
+import { auditPagesAfter } from '../cli/commands/audit.ts'
 
 const customers: Command = {
   name: 'customers',
@@ -21,14 +31,14 @@ const customers: Command = {
   args: [{ name: 'SPACE', optional: true }],
   examples: ['skein customers'],
   async run(call) {
-    // Before the first agent there is no such space.
-    const found = await ifFound(call.client().call('customers', { space: call.args[0] ?? 'cloud' }))
-    const data = found ?? { customers: [], without: 0 }
-    const rows = data.customers.map((one) => {
-      const { customer, status = '', agent = '', phase = '', wrote, says } = one
+    // The space does not exist until the first agent is created.
+    const response = await ifFound(call.client().call('customers', { space: call.args[0] ?? 'cloud' }))
+    const data = response ?? { customers: [], without: 0 }
+    const rows = data.customers.map((row) => {
+      const { customer, status = '', agent = '', phase = '', wrote, says } = row
       const tone: Tone | undefined = says.endsWith('nothing') ? 'bad' : undefined
       const ago = wrote === undefined ? '' : agoText(Date.now() - wrote)
-      return [customer, moneyText(one), status, agent, phase, ago, tone === undefined ? says : { text: says, tone }]
+      return [customer, moneyText(row), status, agent, phase, ago, tone === undefined ? says : { text: says, tone }]
     })
     const columns = ['customer', 'pays', 'status', 'agent', 'phase', 'wrote', 'so']
     return {
@@ -50,13 +60,20 @@ const link: Command = {
   async run(call) {
     const [space, agent = ''] = [agentSpace(call), ...call.args]
     const { record } = await call.client().call('agent', { space, name: agent })
-    const { subscription: id } = fieldsIn(fieldsIn(record)['billing'])
+    const { subscription: id } = asFields(asFields(record)['billing'])
     if (typeof id !== 'string')
-      throw new Refused('not_found', `${agent} was not bought`, 'Only customers who have bought an agent have a link.')
-    const data = await operate(call, { type: 'record', op: 'set', fields: { link: '' } }, [space, chatPrefix + agent])
+      throw new CommandRejectedError(
+        'not_found',
+        `${agent} was not bought`,
+        'Only customers who have bought an agent have a link.',
+      )
+    const data = await applyEntryOperation(call, { type: 'record', op: 'set', fields: { link: '' } }, [
+      space,
+      chatPrefix + agent,
+    ])
     if (call.has('end')) return { data, text: `no link leads to the chat with ${agent} any more` }
     const until = new Date().toISOString()
-    const task = `${systemName}letter/${id}/link${until}`
+    const task = `${systemTaskPrefix}letter/${id}/link${until}`
     await call.client().call('addTask', { space, task, input: { id, agent, about: 'link', until } })
     return { data, text: `the customer of ${agent} gets a letter with a new link` }
   },
@@ -80,50 +97,52 @@ async function openStripe(call: Call): Promise<Stripe> {
   return new Stripe({ key: await new Secrets(secrets).credential(key), ...(url !== undefined && { url }) })
 }
 
-/** By receipt: the cents that the provider has. */
-async function statement(call: Call, from: string): Promise<Map<string, number>> {
-  if (from !== 'stripe') return amountsIn(await readFile(from, 'utf8'))
+/** Returns the provider's amounts in cents, by receipt. */
+async function loadStatement(call: Call, from: string): Promise<Map<string, number>> {
+  if (from !== 'stripe') return parseAmounts(await readFile(from, 'utf8'))
   const stripe = await openStripe(call)
   const refunds = await Array.fromAsync(stripe.list<Refund>('/v1/refunds', {}, call.stop))
   return new Map(refunds.map(({ id, amount }) => [id, amount]))
 }
 
-/** A table with the columns `id` and `amount`. An amount with a point is not in cents yet. */
-function amountsIn(csv: string): Map<string, number> {
+/** Parses a CSV table with the columns `id` and `amount`. An amount with a decimal point is converted to cents. */
+function parseAmounts(csv: string): Map<string, number> {
   const [head = [], ...rows] = csv
     .trim()
     .split(/\r?\n/)
     .map((line) => [...line.matchAll(/(?:^|,)(?:"([^"]*)"|([^,]*))/g)].map(([, quoted, plain = '']) => quoted ?? plain))
-  const [id, amount] = ['id', 'amount'].map((name) => head.findIndex((one) => one.trim().toLowerCase() === name))
+  const [id, amount] = ['id', 'amount'].map((name) => head.findIndex((column) => column.trim().toLowerCase() === name))
   if (id === undefined || amount === undefined || id < 0 || amount < 0)
     throw new UsageError('the first line of the file has no columns id and amount')
   const centsOf = (text = ''): number => (text.includes('.') ? Math.round(100 * Number(text)) : Number(text))
   return new Map(rows.map((row) => [row[id] ?? '', centsOf(row[amount])]))
 }
 
-interface Done {
+interface CompletedEffect {
   readonly receipt: string
   readonly amount?: number
 }
 
-/** The effects that were done, by their tasks. Only the audit knows those that are older than a month, and it has no amounts. */
-async function effectsOf(call: Call, name: string): Promise<Map<string, Done>> {
+/**
+ * Lists the completed effects by task id. Those older than a month survive only in the audit log, which has no amounts.
+ */
+async function listEffects(call: Call, name: string): Promise<Map<string, CompletedEffect>> {
   const space = agentSpace(call)
-  const found = new Map<string, Done>()
-  for await (const lines of pagesAfter(call, 0, space)) {
+  const effects = new Map<string, CompletedEffect>()
+  for await (const lines of auditPagesAfter(call, 0, space)) {
     for (const { what, id, details } of lines) {
-      const { receipt } = fieldsIn(details)
-      if (what === 'effect' && id.startsWith(`${name}/`) && typeof receipt === 'string') found.set(id, { receipt })
+      const { receipt } = asFields(details)
+      if (what === 'effect' && id.startsWith(`${name}/`) && typeof receipt === 'string') effects.set(id, { receipt })
     }
   }
-  for await (const { id, receipt, result } of tasksOf(call, name)) {
-    const { amount } = fieldsIn(result)
-    if (receipt !== undefined) found.set(id, { receipt, ...(typeof amount === 'number' && { amount }) })
+  for await (const { id, receipt, result } of listTasks(call, name)) {
+    const { amount } = asFields(result)
+    if (receipt !== undefined) effects.set(id, { receipt, ...(typeof amount === 'number' && { amount }) })
   }
-  return found
+  return effects
 }
 
-async function* tasksOf(call: Call, name: string): AsyncGenerator<AnswerOf<'listTasks'>['tasks'][number]> {
+async function* listTasks(call: Call, name: string): AsyncGenerator<ResponseOf<'listTasks'>['tasks'][number]> {
   for (let cursor: string | undefined; ;) {
     const page = await call.client().call('listTasks', { space: agentSpace(call), name, cursor })
     yield* page.tasks
@@ -131,39 +150,44 @@ async function* tasksOf(call: Call, name: string): AsyncGenerator<AnswerOf<'list
   }
 }
 
-/** A purchase needs so long until the customer is greeted. */
-const youngMs = 600_000
+/** The time allowed between a purchase and the customer's welcome message. */
+const provisioningGraceMs = 600_000
 
-/** Each subscription at Stripe beside its agent, the greeting and what was promised. */
-async function compareCustomers(call: Call): Promise<Answer> {
+/** Compares each Stripe subscription with its agent, its welcome message, and any promised refund. */
+async function compareCustomers(call: Call): Promise<CommandResult> {
   const stripe = await openStripe(call)
   const { customers: listed } = await call.client().call('customers', { space: agentSpace(call) })
-  const known = new Map(listed.map((one) => [one.subscription ?? one.agent, one]))
-  const letters = await effectsOf(call, `${systemName}letter`)
+  const bySubscription = new Map(listed.map((row) => [row.subscription ?? row.agent, row]))
+  const emails = await listEffects(call, `${systemTaskPrefix}letter`)
   const promised = new Set<string>()
   for (const name of ['question', 'twice'])
-    for await (const { id, decision } of tasksOf(call, systemName + name))
-      if (decision?.answer === payBackSecond || decision?.answer === payBackByHand)
+    for await (const { id, decision } of listTasks(call, systemTaskPrefix + name))
+      if (decision?.answer === refundSecondPayment || decision?.answer === refundManually)
         promised.add(/sub_\w+/.exec(id)?.[0] ?? '')
-  const all = { status: 'all', 'expand[]': 'data.latest_invoice.charge' }
-  const rows = await Array.fromAsync(stripe.list<Subscription>('/v1/subscriptions', all, call.stop), (one) => {
-    const { id, customer, status, created, latest_invoice: invoice } = one
-    const { agent, runs = false, hired = false } = known.get(id) ?? {}
-    known.delete(id)
-    const isGreeted = ![undefined, 'refused'].includes(letters.get(`${systemName}letter/${id}/hello`)?.receipt)
-    const [isPromised, centsBack] = [promised.has(id), invoice?.charge?.amount_refunded ?? 0]
-    const isYoung = Date.now() - 1_000 * created < youngMs
-    const differences = [
-      // A late payment stops the program after some days only.
-      ...(paysNow(one) && status !== 'past_due' && !runs && !isYoung ? ['pays, and no program runs'] : []),
-      ...(!paysNow(one) && runs ? ['does not pay, and the program runs'] : []),
-      ...(paysNow(one) && hired && !isGreeted && !isYoung ? ['was not greeted'] : []),
-      ...(isPromised && centsBack === 0 ? ['was promised money back, and has not got it'] : []),
-      ...(isPromised && paysNow(one) ? ['was promised money back, and still pays'] : []),
-    ]
-    return { subscription: id, customer, status, agent, runs, isGreeted, isPromised, centsBack, differences }
-  })
-  const unpaid = [...known.values()].filter(({ runs }) => runs === true)
+  const query = { status: 'all', 'expand[]': 'data.latest_invoice.charge' }
+  const rows = await Array.fromAsync(
+    stripe.list<Subscription>('/v1/subscriptions', query, call.stop),
+    (stripeSubscription) => {
+      const { id, customer, status, created, latest_invoice: invoice } = stripeSubscription
+      const { agent, runs = false, hired = false } = bySubscription.get(id) ?? {}
+      bySubscription.delete(id)
+      const isGreeted = ![undefined, 'refused'].includes(emails.get(`${systemTaskPrefix}letter/${id}/hello`)?.receipt)
+      const [isPromised, centsBack] = [promised.has(id), invoice?.charge?.amount_refunded ?? 0]
+      const isRecent = Date.now() - 1_000 * created < provisioningGraceMs
+      const differences = [
+        // A late payment stops the agent only after a grace period of some days.
+        ...(isSubscriptionPaying(stripeSubscription) && status !== 'past_due' && !runs && !isRecent
+          ? ['pays, and no program runs']
+          : []),
+        ...(!isSubscriptionPaying(stripeSubscription) && runs ? ['does not pay, and the program runs'] : []),
+        ...(isSubscriptionPaying(stripeSubscription) && hired && !isGreeted && !isRecent ? ['was not greeted'] : []),
+        ...(isPromised && centsBack === 0 ? ['was promised money back, and has not got it'] : []),
+        ...(isPromised && isSubscriptionPaying(stripeSubscription) ? ['was promised money back, and still pays'] : []),
+      ]
+      return { subscription: id, customer, status, agent, runs, isGreeted, isPromised, centsBack, differences }
+    },
+  )
+  const unpaid = [...bySubscription.values()].filter(({ runs }) => runs === true)
   const none = { status: '', isGreeted: false, isPromised: false, centsBack: 0 }
   for (const { subscription = '', customer, agent } of unpaid)
     rows.push({ ...none, subscription, customer, agent, runs: true, differences: ['runs, and Stripe has no payment'] })
@@ -173,14 +197,14 @@ async function compareCustomers(call: Call): Promise<Answer> {
     data: { customers: rows },
     text: {
       columns: ['customer', 'at Stripe', 'agent', 'runs', 'greeted', 'promised back', 'difference'],
-      rows: [...different, ...rows.filter(({ differences }) => differences.length === 0)].map((one) => [
-        one.customer,
-        one.status,
-        one.agent ?? '',
-        mark(one.runs),
-        mark(one.isGreeted),
-        mark(one.isPromised),
-        one.differences.join('; '),
+      rows: [...different, ...rows.filter(({ differences }) => differences.length === 0)].map((row) => [
+        row.customer,
+        row.status,
+        row.agent ?? '',
+        mark(row.runs),
+        mark(row.isGreeted),
+        mark(row.isPromised),
+        row.differences.join('; '),
       ]),
       none: 'Stripe has no subscriptions',
     },
@@ -212,14 +236,14 @@ const reconcile: Command = {
       if (from !== 'stripe') throw new UsageError('customers are compared --with stripe only')
       return compareCustomers(call)
     }
-    const [theirs, effects] = [await statement(call, from), await effectsOf(call, name)]
+    const [theirs, effects] = [await loadStatement(call, from), await listEffects(call, name)]
     const ours = new Map(Array.from(effects.values(), ({ receipt, amount }) => [receipt, amount]))
     const differences = [...new Set([...theirs.keys(), ...ours.keys()])].flatMap((receipt) => {
-      const [cents, known] = [theirs.get(receipt), ours.get(receipt)]
+      const [cents, recordedCents] = [theirs.get(receipt), ours.get(receipt)]
       if (cents === undefined) return [{ receipt, says: 'Skein has it as done, and the provider does not' }]
       if (!ours.has(receipt)) return [{ receipt, says: `the provider has ${cents} cents, and Skein nothing` }]
-      if (known === undefined || known === cents) return []
-      return [{ receipt, says: `the provider has ${cents} cents, and Skein ${known}` }]
+      if (recordedCents === undefined || recordedCents === cents) return []
+      return [{ receipt, says: `the provider has ${cents} cents, and Skein ${recordedCents}` }]
     })
     return {
       data: { receipts: ours.size, differences },

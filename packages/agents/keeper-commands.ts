@@ -1,4 +1,7 @@
-/** The commands that run the keeper of agents, or ask it for something. The keeper itself is in packages/agents/keeper, and loaded on demand. */
+/**
+ * CLI commands that run the agent controller (`keeper`) or send it requests. The controller itself is in
+ * packages/agents/keeper, and is loaded on demand.
+ */
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { hostname } from 'node:os'
@@ -9,33 +12,41 @@ import type { KeeperOptions } from './keeper/keeper.ts'
 import { repairsKey } from './first-day.ts'
 import { digestOf } from '../../src/base/digest.ts'
 import { ifFound } from '../cli/client.ts'
-import { Refused, UsageError, dirOption, wholeNumber, type Answer, type Call, type Command } from '../cli/command.ts'
+import {
+  CommandRejectedError,
+  UsageError,
+  dirOption,
+  parseIntegerArgument,
+  type CommandResult,
+  type Call,
+  type Command,
+} from '../cli/command.ts'
 import { configPath, readConfig } from '../cli/settings.ts'
 import { inSpace, agentSpace } from './commands.ts'
-import { operate } from '../cli/commands/entries.ts'
-import { resultOf } from '../cli/commands/tasks.ts'
+import { applyEntryOperation } from '../cli/commands/entries.ts'
+import { awaitTaskResult } from '../cli/commands/tasks.ts'
 import { dirOf } from '../cli/reach-node.ts'
 
 const agentArg = { name: 'AGENT' } as const
-/** A task that nobody takes within this time has no keeper. */
-const keeperMs = 30_000
-/** Work that has begun gets this time to end. The next keeper goes on with the rest. A guess. */
-const endMs = 1_000
+/** If no controller takes a task within this time, none is assumed to be running. */
+const controllerTimeoutMs = 30_000
+/** The grace period for work in progress at shutdown. The next controller continues the rest. Untuned. */
+const shutdownGraceMs = 1_000
 
 async function run(call: Call): Promise<undefined> {
   const path = configPath(call)
   const section = path === undefined ? undefined : (await readConfig(path)).agents
   if (section === undefined) throw new UsageError(`${path ?? 'skein.yaml'} has no section \`agents\``)
-  const [{ reach }, { Keeper, keeperName }, { settingsIn }, { AgentSockets }] = await Promise.all([
+  const [{ reach }, { AgentController, keeperName }, { settingsIn }, { AgentSockets }] = await Promise.all([
     import('../cli/reach-node.ts'),
     import('./keeper/keeper.ts'),
     import('./keeper/settings.ts'),
     import('../../src/service/http/agent-sockets.ts'),
   ])
-  const left = new AbortController()
-  const signal = AbortSignal.any([call.stop, left.signal])
-  // `skein up`, which has started it, has died.
-  process.once('disconnect', () => left.abort())
+  const parentExited = new AbortController()
+  const signal = AbortSignal.any([call.stop, parentExited.signal])
+  // The parent process, `skein up`, has died.
+  process.once('disconnect', () => parentExited.abort())
   const settings = settingsIn(section)
   const host = call.text('host') ?? settings.host ?? hostname()
   const { address: node } = call.client()
@@ -43,45 +54,45 @@ async function run(call: Call): Promise<undefined> {
   const caller = token === undefined ? { agent: keeperName(host) } : { token }
   const client = await reach(call, { signal, ...caller })
   const folder = join(resolve(dirOf(call)), 'agents')
-  const own = await customSystems(settings.customSystems)
-  // A named pipe of Windows is in no folder.
+  const custom = await loadCustomAdapters(settings.customSystems)
+  // A Windows named pipe has no directory.
   const [, socket] = /^unix:(?:\/\/)?([^\\].*)$/.exec(settings.node ?? node) ?? []
   const sockets = socket === undefined ? undefined : new AgentSockets(dirname(socket))
-  // A start of the host or of its service has ended all agents, and that says nothing about them.
+  // A restart of the host or of its service stops all agents, which is no sign that they are faulty.
   const startedMs = Date.now()
   const tell = (line: string): void => call.screen.complain(line)
-  const working = new Keeper({
+  const working = new AgentController({
     client,
     node,
     sockets,
     settings,
-    ...own,
+    ...custom,
     host,
     startedMs,
     folder,
     signal,
     tell,
   }).run()
-  // The node may be gone, and would be waited for.
-  const isLate = once(signal, 'abort').then(() => sleep(endMs))
-  await Promise.race([working, isLate])
-  await client.close({ timeoutMs: endMs })
+  // Bound the shutdown: the node may be gone, and the controller would wait for it.
+  const deadline = once(signal, 'abort').then(() => sleep(shutdownGraceMs))
+  await Promise.race([working, deadline])
+  await client.close({ timeoutMs: shutdownGraceMs })
   if (process.connected) process.disconnect()
   return undefined
 }
 
-type OwnSystems = Pick<KeeperOptions, 'systems' | 'mail' | 'verify'>
+type CustomAdapters = Pick<KeeperOptions, 'systems' | 'mail' | 'verify'>
 
-async function customSystems(file: string | undefined): Promise<OwnSystems> {
+async function loadCustomAdapters(file: string | undefined): Promise<CustomAdapters> {
   if (file === undefined) return { systems: {} }
-  const { systems = {}, mail, verify } = (await import(pathToFileURL(resolve(file)).href)) as Partial<OwnSystems>
+  const { systems = {}, mail, verify } = (await import(pathToFileURL(resolve(file)).href)) as Partial<CustomAdapters>
   if (Object.keys(systems).length === 0 && mail === undefined && verify === undefined)
     throw new UsageError(`${file} exports neither an object named systems nor a function named mail or verify`)
   return { systems, mail, verify }
 }
 
-/** The host that has the agent, and whether something stays there. */
-async function placeOf(
+/** Returns the agent's host, and whether it has a volume that a move would leave behind. */
+async function placementOf(
   call: Call,
   space: string,
   id: string,
@@ -91,8 +102,8 @@ async function placeOf(
   }
   const agent = await read(`want/agent/${id}`)
   if (agent?.host === undefined) {
-    const why = agent === undefined ? `there is no agent ${id} in the space ${space}` : `${id} has no host yet`
-    throw new Refused('not_found', why, 'See `skein agents`.')
+    const message = agent === undefined ? `there is no agent ${id} in the space ${space}` : `${id} has no host yet`
+    throw new CommandRejectedError('not_found', message, 'See `skein agents`.')
   }
   const plan = await read(`want/plan/${agent.plan}`)
   return { host: agent.host, hasVolume: (agent.runtime?.volume ?? plan?.runtime?.volume) !== undefined }
@@ -104,8 +115,8 @@ interface AgentEntry {
   readonly runtime?: { readonly volume?: string }
 }
 
-/** Agents with a volume stay, unless they may begin with an empty one. */
-async function moveAll(call: Call, from: string, to: string | undefined): Promise<Answer> {
+/** Moves all agents off a host. Those with a volume stay, unless `--without-volume` allows an empty one. */
+async function moveAll(call: Call, from: string, to: string | undefined): Promise<CommandResult> {
   const space = agentSpace(call)
   const { present } = await call.client().call('present', { space })
   const keepers = present.flatMap(({ agent }) => /^keeper@(.+)/.exec(agent)?.[1] ?? [])
@@ -113,16 +124,17 @@ async function moveAll(call: Call, from: string, to: string | undefined): Promis
   const { agents } = await call.client().call('agents', { space, limit: 1000 })
   const rows: string[][] = []
   for (const { agent } of agents.filter(({ phase }) => phase !== undefined)) {
-    const place = await placeOf(call, space, agent).catch(() => undefined)
+    const placement = await placementOf(call, space, agent).catch(() => undefined)
     const host = hosts[rows.length % hosts.length]
-    if (place?.host !== from) continue
-    const mayMove = host !== undefined && (!place.hasVolume || call.has('without-volume'))
-    if (mayMove) await operate(call, { type: 'record', op: 'set', fields: { host } }, [space, `want/agent/${agent}`])
+    if (placement?.host !== from) continue
+    const mayMove = host !== undefined && (!placement.hasVolume || call.has('without-volume'))
+    if (mayMove)
+      await applyEntryOperation(call, { type: 'record', op: 'set', fields: { host } }, [space, `want/agent/${agent}`])
     const stays =
       host === undefined ? 'stays: no other host has a keeper' : 'stays: it has a volume. Say --without-volume'
     rows.push([agent, mayMove ? `moves to ${host}` : stays])
   }
-  const isLeft = rows.some(([, what = '']) => what.startsWith('stays'))
+  const isLeft = rows.some(([, outcome = '']) => outcome.startsWith('stays'))
   return { data: rows, text: { columns: ['agent', 'what'], rows, none: `no agent is on ${from}` }, yes: !isLeft }
 }
 
@@ -153,19 +165,19 @@ export const keeperCommands: readonly Command[] = [
     async run(call) {
       const [id = ''] = call.args
       const space = agentSpace(call)
-      const lines = wholeNumber(call.text('lines') ?? '50', '--lines')
-      const name = `skein:runtime-${(await placeOf(call, space, id)).host}:logs`
-      let known: string | undefined
+      const lines = parseIntegerArgument(call.text('lines') ?? '50', '--lines')
+      const name = `skein:runtime-${(await placementOf(call, space, id)).host}:logs`
+      let previous: string | undefined
       for (;;) {
         const request = randomUUID()
-        const input = { id, lines, request, ...(known !== undefined && { known: digestOf([known]) }) }
+        const input = { id, lines, request, ...(previous !== undefined && { known: digestOf([previous]) }) }
         await call.client().call('addTask', { space, task: `${name}/${request}`, input, attempts: 1 })
-        const answer = await resultOf(call.client(), space, `${name}/${request}`, keeperMs)
-        const { text } = answer
-        if (answer.yes === false || typeof text !== 'string' || !call.has('follow')) return answer
-        const fresh = known === undefined ? text : newLines(known, text)
+        const response = await awaitTaskResult(call.client(), space, `${name}/${request}`, controllerTimeoutMs)
+        const { text } = response
+        if (response.yes === false || typeof text !== 'string' || !call.has('follow')) return response
+        const fresh = previous === undefined ? text : newLines(previous, text)
         if (fresh !== '') call.screen.line(fresh)
-        known = text
+        previous = text
         if (call.stop.aborted) return undefined
       }
     },
@@ -187,20 +199,23 @@ export const keeperCommands: readonly Command[] = [
       if (lost !== undefined && id === '') return moveAll(call, lost, host)
       if (host === undefined) throw new UsageError('--to HOST is missing')
       const space = agentSpace(call)
-      const { host: from, hasVolume } = await placeOf(call, space, id)
+      const { host: from, hasVolume } = await placementOf(call, space, id)
       if (hasVolume && !call.has('without-volume')) {
-        throw new Refused(
+        throw new CommandRejectedError(
           'invalid_argument',
           `${id} has a volume on ${from}`,
           'Copy what it needs, and say --without-volume.',
         )
       }
-      const looked = await ifFound(call.client().call('get', { space, key: `seen/runtime-${host}` }))
-      if (looked === undefined) {
-        throw new Refused('not_found', `no keeper has ever run on ${host}`, `${id} stays on ${from}.`)
+      const lastSweep = await ifFound(call.client().call('get', { space, key: `seen/runtime-${host}` }))
+      if (lastSweep === undefined) {
+        throw new CommandRejectedError('not_found', `no keeper has ever run on ${host}`, `${id} stays on ${from}.`)
       }
       return {
-        data: await operate(call, { type: 'record', op: 'set', fields: { host } }, [space, `want/agent/${id}`]),
+        data: await applyEntryOperation(call, { type: 'record', op: 'set', fields: { host } }, [
+          space,
+          `want/agent/${id}`,
+        ]),
         text: `${id} moves from ${from} to ${host}`,
       }
     },
@@ -216,18 +231,21 @@ export const keeperCommands: readonly Command[] = [
       const [state = ''] = call.args
       if (state !== 'on' && state !== 'off') throw new UsageError(`it is on or off, not ${state}`)
       const until = state === 'on' ? 0 : Number.MAX_SAFE_INTEGER
-      const data = await operate(call, { type: 'record', op: 'set', fields: { until } }, [agentSpace(call), repairsKey])
+      const data = await applyEntryOperation(call, { type: 'record', op: 'set', fields: { until } }, [
+        agentSpace(call),
+        repairsKey,
+      ])
       return { data, text: state === 'on' ? 'the keeper repairs what it finds' : 'the keeper only reports' }
     },
   },
 ]
 
-/** The lines at the end of `now` that `before` did not have. Both are the end of one log. */
+/** Returns the lines at the end of `now` that `before` did not have. Both are tails of the same log. */
 function newLines(before: string, now: string): string {
   const [old, all] = [before.split('\n'), now.split('\n')]
   for (let from = 0; from < old.length; from++) {
-    const kept = old.length - from
-    if (old.slice(from).every((line, at) => line === all[at])) return all.slice(kept).join('\n')
+    const overlap = old.length - from
+    if (old.slice(from).every((line, at) => line === all[at])) return all.slice(overlap).join('\n')
   }
   return now
 }

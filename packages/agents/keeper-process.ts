@@ -1,13 +1,14 @@
 /**
- * The keeper of agents as a child of `skein up`. So an adapter that crashes takes no store with it, and only the keeper has the credentials. It is
- * started again after a pause that grows, and ends with the node.
+ * Supervises the agent controller as a child process of `skein up`, so that a crashing adapter cannot take the store
+ * down, and only the controller holds the credentials. It is restarted with exponential backoff, and exits with the
+ * node.
  */
 import { fork, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import type { Loggers } from '../cli/observe/log.ts'
 
-interface KeeperPlace {
+interface ControllerProcessOptions {
   /** The file with the section `agents`. */
   readonly config: string
   readonly dir: string
@@ -16,29 +17,29 @@ interface KeeperPlace {
   readonly log: Loggers
 }
 
-const firstPauseMs = 1_000
-const longestPauseMs = 60_000
-/** A keeper that lasted for so long has started well, and its next pause is short again. */
-const wellMs = 60_000
-const endMs = 5_000
+const initialBackoffMs = 1_000
+const maxBackoffMs = 60_000
+/** A controller that has run this long counts as healthy, and the backoff is reset. */
+const healthyAfterMs = 60_000
+const stopTimeoutMs = 5_000
 
-export class KeeperProcess {
-  readonly #place: KeeperPlace
+export class ControllerProcess {
+  readonly #options: ControllerProcessOptions
   #child: ChildProcess | undefined
-  #again: NodeJS.Timeout | undefined
-  #pauseMs = firstPauseMs
-  #isOver = false
+  #restartTimer: NodeJS.Timeout | undefined
+  #backoffMs = initialBackoffMs
+  #isStopped = false
 
-  constructor(place: KeeperPlace) {
-    this.#place = place
+  constructor(options: ControllerProcessOptions) {
+    this.#options = options
     this.#start()
   }
 
   #start(): void {
-    const { config, dir, node, log } = this.#place
+    const { config, dir, node, log } = this.#options
     const startedMs = performance.now()
     const args = ['keeper', '--config', config, '--dir', dir, '--node', node]
-    // The settings of the node, its secrets among them, are no business of the keeper.
+    // Withhold the node's settings, which include its secrets, from the controller.
     const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('SKEIN_')))
     const child = fork(process.argv[1] ?? '', args, { env, stdio: ['ignore', 'ignore', 'pipe', 'ipc'] })
     this.#child = child
@@ -46,24 +47,24 @@ export class KeeperProcess {
       createInterface(child.stderr).on('line', (line) => log.node.info({ keeper: child.pid }, line))
     child.on('error', (error) => log.node.error({ err: error }, 'the keeper cannot be started'))
     child.on('close', (code, signal) => {
-      if (this.#isOver) return
-      if (performance.now() - startedMs > wellMs) this.#pauseMs = firstPauseMs
-      log.node.warn({ code, signal }, `the keeper has ended. It starts again in ${this.#pauseMs / 1_000} s`)
-      this.#again = setTimeout(() => this.#start(), this.#pauseMs)
-      this.#pauseMs = Math.min(2 * this.#pauseMs, longestPauseMs)
+      if (this.#isStopped) return
+      if (performance.now() - startedMs > healthyAfterMs) this.#backoffMs = initialBackoffMs
+      log.node.warn({ code, signal }, `the keeper has ended. It starts again in ${this.#backoffMs / 1_000} s`)
+      this.#restartTimer = setTimeout(() => this.#start(), this.#backoffMs)
+      this.#backoffMs = Math.min(2 * this.#backoffMs, maxBackoffMs)
     })
   }
 
-  /** Agents go on without it. */
+  /** Stops the controller. Its agents keep running. */
   async stop(): Promise<void> {
-    this.#isOver = true
-    clearTimeout(this.#again)
+    this.#isStopped = true
+    clearTimeout(this.#restartTimer)
     const child = this.#child
     if (child === undefined || child.exitCode !== null || child.signalCode !== null) return
     const ended = once(child, 'close')
     child.kill('SIGTERM')
-    const late = setTimeout(() => child.kill('SIGKILL'), endMs)
+    const killTimer = setTimeout(() => child.kill('SIGKILL'), stopTimeoutMs)
     await ended
-    clearTimeout(late)
+    clearTimeout(killTimer)
   }
 }

@@ -1,7 +1,7 @@
 /** What agents are doing, over HTTP. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test } from 'vitest'
-import { knownFields } from '../../src/tasks/drift/known.ts'
+import { encodeRecordedState } from '../../src/tasks/drift/known.ts'
 import type { Difference } from '../../src/tasks/drift/difference.ts'
 import { openNode } from '../../src/node/open/open.ts'
 import type { SpaceHandle } from '../../src/node/api/space-handle.ts'
@@ -20,7 +20,7 @@ const stuck: Difference = {
 
 function put(space: SpaceHandle, kind: string, id: string, drift: readonly Difference[], isFound = true): void {
   const looks = { tmux: isFound ? [{ id: `agent-${id}`, of: id, fields: {} }] : [] }
-  space.record(`seen/${kind}/${id}`).set(knownFields({ links: {}, agreed: {}, drift, looks }))
+  space.record(`seen/${kind}/${id}`).set(encodeRecordedState({ links: {}, agreed: {}, drift, looks }))
 }
 
 interface Body {

@@ -1,11 +1,11 @@
-/** Agents: what each of them is doing, and those that are described by files. */
+/** The service operations on agents: listing their activity, and managing those that have manifests. */
 import { agentSchema, holdNames, holds } from './agent.ts'
 import { fieldChange, revision } from './changes.ts'
 import { conditionsSchema, phases } from './conditions.ts'
 import { rollout } from './rollout.ts'
 import { causeSchema } from './why.ts'
 import { jsonOf } from '../../src/base/json.ts'
-import { applyFiles } from './files.ts'
+import { applyManifests } from './files.ts'
 import {
   agentDetails,
   agentHistory,
@@ -13,43 +13,46 @@ import {
   holdAgent,
   releaseAgent,
   rollbackAgent,
-  whyAgent,
+  explainAgent,
 } from './agent-states.ts'
 import { agentStates } from './agent-view.ts'
-import { agentsIn } from './list.ts'
-import { customersIn } from './customers.ts'
+import { listAgents } from './list.ts'
+import { listCustomers } from './customers.ts'
 import { taskPrefix } from '../../src/tasks/task.ts'
 import { operation } from '../../src/service/operation.ts'
 import { authorship, versionConditions as versions, paging } from '../../src/service/parameters.ts'
-import { anything, listOf, object, oneOf, text, truth, whole, type Schema } from '../../src/base/schema.ts'
+import { anything, listOf, object, oneOf, string, boolean, integer, type Schema } from '../../src/base/schema.ts'
 
 export const agent = object({
-  agent: text,
-  space: { ...text, description: 'An agent that is known in several spaces has a row for each.' },
+  agent: string,
+  space: { ...string, description: 'An agent that is known in several spaces has a row for each.' },
   state: oneOf(
     agentStates,
     '`working`: on a task. `idle`: present, without a task. `unknown`: it was there at the last look, and tells nothing itself.',
   ),
   'phase?': oneOf(phases, 'Of an agent that is described by a file: [how it is](../guide/agents-as-files.md).'),
-  'tenant?': text,
-  'plan?': text,
-  'cause?': { ...text, description: 'Why it is not ready, stuck or away.' },
-  'since?': { ...whole, description: 'Since when, as far as known.' },
-  'task?': object({ id: text, title: text, since: whole }, 'The task that it has worked on for the longest time.'),
-  'doing?': { ...text, description: 'What it says of itself: the `doing` of its presence, or its branch and files.' },
-  'tasks?': { ...whole, description: 'The number of its tasks, if it works on several.' },
-  'node?': { ...text, description: 'Where it is present.' },
-  'seenAt?': { ...whole, description: 'Its last sign of life.' },
+  'tenant?': string,
+  'plan?': string,
+  'cause?': { ...string, description: 'Why it is not ready, stuck or away.' },
+  'since?': { ...integer, description: 'Since when, as far as known.' },
+  'task?': object(
+    { id: string, title: string, since: integer },
+    'The task that it has worked on for the longest time.',
+  ),
+  'doing?': { ...string, description: 'What it says of itself: the `doing` of its presence, or its branch and files.' },
+  'tasks?': { ...integer, description: 'The number of its tasks, if it works on several.' },
+  'node?': { ...string, description: 'Where it is present.' },
+  'seenAt?': { ...integer, description: 'Its last sign of life.' },
 })
 
 const fields = { type: 'object', additionalProperties: true }
-const inSpace = { space: text, name: { ...text, description: 'The id of the agent.' } }
+const inSpace = { space: string, name: { ...string, description: 'The id of the agent.' } }
 const ofAgent = { right: 'checked-inside', names: { name: 'id' } } as const
 const missing = ['not_found', 'invalid_key'] as const
 
 const state = {
   phase: oneOf(phases),
-  says: { ...text, description: 'Why it is so, what happens next, and what somebody has to do.' },
+  says: { ...string, description: 'Why it is so, what happens next, and what somebody has to do.' },
   'cause?': causeSchema,
   conditions: conditionsSchema,
 }
@@ -58,36 +61,36 @@ export const details = object({
   record: fields,
   holds,
   'rollout?': { ...rollout, description: 'Of its plan, while the new one has not reached all agents.' },
-  'revertsAt?': { ...whole, description: 'When it gets the plan before back, unless it works until then.' },
+  'revertsAt?': { ...integer, description: 'When it gets the plan before back, unless it works until then.' },
   owns: {
-    ...listOf(object({ kind: text, system: text, thing: text })),
+    ...listOf(object({ kind: string, system: string, thing: string })),
     description: 'The things outside that belong to it, as they were seen last.',
   },
 })
 const revisions = object({ revisions: listOf(revision) })
 
 const applying = {
-  'take?': { ...listOf(text), description: 'Fields that the file may take back from others, such as `runtime`.' },
-  'plan?': { ...text, description: 'Only if it changes exactly what the answer with this `plan` listed.' },
-  'now?': { ...truth, description: 'A new agent starts at once, also on the first day of a keeper.' },
-  'dryRun?': { ...truth, description: 'Nothing is written.' },
+  'take?': { ...listOf(string), description: 'Fields that the file may take back from others, such as `runtime`.' },
+  'plan?': { ...string, description: 'Only if it changes exactly what the answer with this `plan` listed.' },
+  'now?': { ...boolean, description: 'A new agent starts at once, also on the first day of a keeper.' },
+  'dryRun?': { ...boolean, description: 'Nothing is written.' },
   ...authorship,
 }
 export const applied = object({
   changes: listOf(
     object({
       kind: oneOf(['agent', 'plan']),
-      id: text,
+      id: string,
       does: oneOf(['add', 'change', 'delete', 'nothing']),
       fields: listOf(fieldChange),
-      'effect?': { ...text, description: 'The consequence for things outside.' },
+      'effect?': { ...string, description: 'The consequence for things outside.' },
       left: {
-        ...listOf(text),
+        ...listOf(string),
         description: 'Fields of the file that are not applied, because somebody has changed them.',
       },
     }),
   ),
-  plan: { ...text, description: 'Names these changes: see the argument `plan`.' },
+  plan: { ...string, description: 'Names these changes: see the argument `plan`.' },
 })
 const applyCodes = [
   'not_found',
@@ -99,32 +102,32 @@ const applyCodes = [
   'store_failed',
 ] as const
 
-/** Its name is in the path. */
+/** The agent's name comes from the path. */
 const ownFile: Schema = { ...agentSchema, required: ['tenant', 'plan'] }
 
 export const applyArguments = object({
-  space: text,
+  space: string,
   files: { ...listOf(anything), maxItems: 10_000, description: 'As JSON.' },
-  'from?': { ...text, description: 'Names the place of the files, for `prune`.' },
-  'prune?': { ...truth, description: 'Begins to delete agents from there that no file names any more.' },
+  'from?': { ...string, description: 'Names the place of the files, for `prune`.' },
+  'prune?': { ...boolean, description: 'Begins to delete agents from there that no file names any more.' },
   ...applying,
 })
 
 export const customer = object({
   customer: {
-    ...text,
+    ...string,
     description: 'The id at the payment provider, or the tenant of an agent for which nobody pays.',
   },
-  'subscription?': text,
-  cents: { ...whole, description: 'What the customer pays for each period.' },
-  currency: text,
-  'status?': { ...text, description: 'Of the subscription.' },
-  'agent?': text,
+  'subscription?': string,
+  cents: { ...integer, description: 'What the customer pays for each period.' },
+  currency: string,
+  'status?': { ...string, description: 'Of the subscription.' },
+  'agent?': string,
   'phase?': oneOf(phases),
-  'runs?': { ...truth, description: 'Its program runs, as far as its host has seen.' },
-  'hired?': { ...truth, description: 'Skein has hired the agent for this subscription, and greets the customer.' },
-  'wrote?': { ...whole, description: 'When the customer last wrote in the chat.' },
-  says: { ...text, description: 'The verdict in words.' },
+  'runs?': { ...boolean, description: 'Its program runs, as far as its host has seen.' },
+  'hired?': { ...boolean, description: 'Skein has hired the agent for this subscription, and greets the customer.' },
+  'wrote?': { ...integer, description: 'When the customer last wrote in the chat.' },
+  says: { ...string, description: 'The verdict in words.' },
 })
 
 export const agentOperations = [
@@ -134,23 +137,23 @@ export const agentOperations = [
     says: 'Lists the agents of all spaces with what they are doing, stuck ones first. Sources are presence, tasks, reconcilers of kinds that begin with `agent`, and applied files.',
     right: 'checked-inside',
     parameters: object({
-      'space?': { ...text, description: 'Only in this space. By default, in all spaces that the caller may read.' },
+      'space?': { ...string, description: 'Only in this space. By default, in all spaces that the caller may read.' },
       'state?': oneOf(agentStates),
-      'name?': { ...text, description: 'Only the agent with this name.' },
+      'name?': { ...string, description: 'Only the agent with this name.' },
       ...paging,
     }),
     answer: object({
       agents: listOf(agent),
       counts: object(
-        Object.fromEntries(agentStates.map((state) => [state, whole])),
+        Object.fromEntries(agentStates.map((state) => [state, integer])),
         'All agents by state, whatever `state` was asked for.',
       ),
-      'cursor?': text,
+      'cursor?': string,
     }),
     past: taskPrefix,
     codes: ['not_found', 'invalid_key', 'invalid_token'],
     isLong: true,
-    run: (service, caller, query) => agentsIn(service, caller, query),
+    run: (service, caller, query) => listAgents(service, caller, query),
   }),
   operation({
     name: 'applyAgents',
@@ -161,7 +164,7 @@ export const agentOperations = [
     parameters: applyArguments,
     answer: applied,
     codes: applyCodes,
-    run: (service, caller, query) => applyFiles(service, caller, query),
+    run: (service, caller, query) => applyManifests(service, caller, query),
   }),
   operation({
     name: 'applyAgent',
@@ -173,7 +176,7 @@ export const agentOperations = [
     answer: applied,
     codes: applyCodes,
     run(service, caller, { file, name, ...query }) {
-      return applyFiles(service, caller, { ...query, files: [{ ...Object(file), agent: name }] })
+      return applyManifests(service, caller, { ...query, files: [{ ...Object(file), agent: name }] })
     },
   }),
   operation({
@@ -196,7 +199,7 @@ export const agentOperations = [
     answer: object(state),
     codes: missing,
     isLong: true,
-    run: (service, caller, query) => whyAgent(service, caller, query),
+    run: (service, caller, query) => explainAgent(service, caller, query),
   }),
   operation({
     name: 'agentHistory',
@@ -216,7 +219,7 @@ export const agentOperations = [
     says: 'Writes an old revision as a new one. It touches neither payment nor holds.',
     parameters: object({
       ...inSpace,
-      'to?': { ...whole, description: 'Its number. By default the one before.' },
+      'to?': { ...integer, description: 'Its number. By default the one before.' },
       ...authorship,
     }),
     answer: revisions,
@@ -260,13 +263,13 @@ export const agentOperations = [
     http: 'GET /v1/customers/{space}',
     says: 'Lists who pays, and which agent they have for it. First come those who pay and have nothing.',
     right: 'checked-inside',
-    parameters: object({ space: text }),
+    parameters: object({ space: string }),
     answer: object({
       customers: listOf(customer),
-      without: { ...whole, description: 'The number of those who pay and have nothing.' },
+      without: { ...integer, description: 'The number of those who pay and have nothing.' },
     }),
     codes: ['not_found', 'invalid_key'],
     isLong: true,
-    run: (service, caller, query) => customersIn(service, caller, query),
+    run: (service, caller, query) => listCustomers(service, caller, query),
   }),
 ]

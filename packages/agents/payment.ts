@@ -1,88 +1,97 @@
 /**
- * The payments of customers, as a keeper last saw them at the provider: `pays/<subscription>`. Every node has these records, so they name a customer
- * only by the provider's id.
+ * Customer payments as a controller last observed them at the provider: `pays/<subscription>`. These records are
+ * replicated to every node, so they identify a customer only by the provider's id.
  */
 import { valueText } from '../../src/base/readable.ts'
-import { fitting, mapOf, object, text, truth, whole, type ValueOf } from '../../src/base/schema.ts'
+import { parseLenient, mapOf, object, string, boolean, integer, type ValueOf } from '../../src/base/schema.ts'
 import { fieldsIn, wantPrefix } from '../../src/tasks/drift/known.ts'
-import { systemName } from '../../src/tasks/task.ts'
+import { systemTaskPrefix } from '../../src/tasks/task.ts'
 
 export const paysPrefix = 'pays/'
-/** `chat/<agent>` has the SHA-256 of the secret in the link of its chat, and the time at which the customer last wrote. */
+/**
+ * `chat/<agent>` holds the SHA-256 of the secret in the agent's chat link, and the time of the customer's last message.
+ */
 export const chatPrefix = 'chat/'
 
-/** The question whether a customer who has bought the same twice wants two agents. The id of the second subscription follows. */
-export const twiceName: string = `${systemName}twice`
-/** The answers that promise money back, when a person is asked about a second payment. */
-export const payBackSecond = 'pay back the second'
-export const payBackByHand = 'no: I pay it back at Stripe'
+/**
+ * Name of the task that asks whether a customer who bought the same plan twice wants two agents. The id of the second
+ * subscription is appended.
+ */
+export const duplicatePurchaseTaskName: string = `${systemTaskPrefix}twice`
+/** The decisions on a duplicate payment that promise a refund. */
+export const refundSecondPayment = 'pay back the second'
+export const refundManually = 'no: I pay it back at Stripe'
 
 const payment = object({
-  customer: text,
-  price: text,
-  cents: whole,
-  currency: text,
-  status: text,
-  since: whole,
-  /** It ends at this time. */
-  'ends?': whole,
-  /** The charges that were paid back or disputed, the latest and older ones. */
-  'charges?': mapOf(object({ centsBack: whole, disputed: truth })),
-  /** The agent that it pays, or has paid. */
-  'agent?': text,
-  /** Why the customer has not got a letter. */
-  'unreached?': text,
-  /** A payment with this reference gets the agent back. Only letters have it. It is on record so that it outlives the key from which it follows. */
-  'back?': text,
+  customer: string,
+  price: string,
+  cents: integer,
+  currency: string,
+  status: string,
+  since: integer,
+  /** When the subscription ends. */
+  'ends?': integer,
+  /** Refunded or disputed charges, including those before the latest. */
+  'charges?': mapOf(object({ centsBack: integer, disputed: boolean })),
+  /** The agent that the subscription pays for, or used to. */
+  'agent?': string,
+  /** Why an email could not be delivered to the customer. */
+  'unreached?': string,
+  /**
+   * A payment with this reference restores the agent. The reference is disclosed only in emails. It is stored so that
+   * it outlives the key from which it is derived.
+   */
+  'back?': string,
 })
 export type Payment = ValueOf<typeof payment>
 
-export function paymentIn(value: unknown): Payment | undefined {
-  return fitting(payment, value)
+export function parsePayment(value: unknown): Payment | undefined {
+  return parseLenient(payment, value)
 }
 
 export function moneyText({ cents, currency }: Pick<Payment, 'cents' | 'currency'>): string {
   return `${(cents / 100).toFixed(2)} ${currency.toUpperCase()}`.trim()
 }
 
-const endedStates: readonly string[] = ['canceled', 'incomplete_expired']
-const payingStates: readonly string[] = ['active', 'trialing', 'past_due']
+const endedStatuses: readonly string[] = ['canceled', 'incomplete_expired']
+const payingStatuses: readonly string[] = ['active', 'trialing', 'past_due']
 
 export function hasEnded({ status }: Pick<Payment, 'status'>): boolean {
-  return endedStates.includes(status)
+  return endedStatuses.includes(status)
 }
 
-export function paysNow({ status }: Pick<Payment, 'status'>): boolean {
-  return payingStates.includes(status)
+export function isSubscriptionPaying({ status }: Pick<Payment, 'status'>): boolean {
+  return payingStatuses.includes(status)
 }
 
-/** Entries of a space, in memory. */
+/** An in-memory view of a space's entries. */
 export interface AgentEntries {
   readonly read: (key: string) => unknown
   below(prefix: string): Iterable<string>
-  /** Grows with each change in a folder, such as `want/agent/`. */
+  /** Returns a counter that increases with each change under a prefix, such as `want/agent/`. */
   versionOf(folder: string): number
 }
 
-interface Paying {
+interface Subscription {
   readonly id: string
   readonly customer: string
   readonly metadata?: Readonly<Record<string, string>> | null
 }
 
-type Owners = (one: Paying) => string | undefined
-/** A look at all payments asks once for each. */
-const knownOwners = new WeakMap<AgentEntries, { readonly version: number; readonly owners: Owners }>()
+type OwnerLookup = (subscription: Subscription) => string | undefined
+/** Cached, because a sweep over all payments needs the lookup once per payment. */
+const ownerLookupCache = new WeakMap<AgentEntries, { readonly version: number; readonly owners: OwnerLookup }>()
 
 /**
- * Tells which agent a subscription pays: the one that it has hired, or one whose file names its customer. If a customer has several of these, version 0.2
- * has noted the agent in the subscription.
+ * Returns a function that maps a subscription to the agent it pays for: the agent that it provisioned, or one whose
+ * manifest names its customer. Where a customer has several of the latter, version 0.2 recorded the agent in the
+ * subscription's metadata.
  */
-export function ownersIn(entries: AgentEntries): Owners {
+export function subscriptionOwnerLookup(entries: AgentEntries): OwnerLookup {
   const prefix = `${wantPrefix}agent/`
   const version = entries.versionOf(prefix)
-  const known = knownOwners.get(entries)
-  if (known?.version === version) return known.owners
+  const cached = ownerLookupCache.get(entries)
+  if (cached?.version === version) return cached.owners
   const owners = new Map<unknown, string>()
   for (const agent of entries.below(prefix)) {
     const { billing, deleting } = fieldsIn(entries.read(prefix + agent))
@@ -91,8 +100,8 @@ export function ownersIn(entries: AgentEntries): Owners {
     owners.set(subscription ?? customer, agent)
     if (subscription === undefined) owners.set(`${valueText(customer)}/${agent}`, agent)
   }
-  const ownerOf: Owners = ({ id, customer, metadata }) =>
+  const ownerOf: OwnerLookup = ({ id, customer, metadata }) =>
     owners.get(id) ?? owners.get(`${customer}/${metadata?.['skein']}`) ?? owners.get(customer)
-  knownOwners.set(entries, { version, owners: ownerOf })
+  ownerLookupCache.set(entries, { version, owners: ownerOf })
   return ownerOf
 }

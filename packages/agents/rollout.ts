@@ -1,35 +1,36 @@
 /**
- * A changed plan reaches one agent first, then a tenth, then the rest. If agents that were ready are degraded afterwards, all go back to the plan
- * before. The keeper asks `rolloutOf` now and then, and writes its answer to the record of the plan.
+ * Staged rollout of a changed plan: first to one agent, then to a tenth of them, then to the rest. If an agent that was
+ * ready becomes degraded, all agents roll back to the previous plan. The controller calls `advanceRollout` periodically
+ * and writes the result to the plan's record:
  *
- *   want/plan/<id>  { …the file, earlier: [the plan before], rollout: [{ stage, first, at, stopped? }] }
+ *     want/plan/<id>  { …the manifest, earlier: [previous plan], rollout: [{ stage, first, at, stopped? }] }
  */
 import { digestOf } from '../../src/base/digest.ts'
 import type { Fields } from '../../src/base/value.ts'
 import { fieldsIn } from '../../src/tasks/drift/known.ts'
-import { fitting, object, oneOf, text, whole, type ValueOf } from '../../src/base/schema.ts'
+import { parseLenient, object, oneOf, string, integer, type ValueOf } from '../../src/base/schema.ts'
 import { planIn, type AgentPlan } from './agent.ts'
-import { cellOf, fileIn, inCell } from './changes.ts'
+import { wrapInCell, manifestFieldsOf, unwrapCell } from './changes.ts'
 import type { Conditions } from './conditions.ts'
 
 /**
- * `first`: the agent that gets the plan first. `at`: when the stage began, as wall time. `stopped`: why nobody gets the plan any more. A new version of
- * the plan begins a new roll-out.
+ * `first` is the canary agent, `at` the wall-clock start of the stage, and `stopped` the reason why the plan was rolled
+ * back. A new version of the plan starts a new rollout.
  */
-export const rollout = object({ stage: oneOf(['one', 'tenth']), first: text, at: whole, 'stopped?': text })
+export const rollout = object({ stage: oneOf(['one', 'tenth']), first: string, at: integer, 'stopped?': string })
 type Rollout = ValueOf<typeof rollout>
 
-/** A container is replaced in less than this time, and is degraded meanwhile. A guess. */
-const patienceMs = 300_000
+/** Must exceed the time to replace a container, during which its agent is degraded. Untuned. */
+const soakTimeMs = 300_000
 
-export function rolloutIn(record: unknown): Rollout | undefined {
-  return fitting(rollout, inCell(fieldsIn(record)['rollout']))
+export function parseRollout(record: unknown): Rollout | undefined {
+  return parseLenient(rollout, unwrapCell(fieldsIn(record)['rollout']))
 }
 
-/** The plan that holds for an agent now: the one before while the roll-out has not reached it. */
+/** Returns the plan in effect for an agent: the previous plan until the rollout reaches it. */
 export function planFor(agent: string, record: unknown): AgentPlan | undefined {
-  const now = rolloutIn(record)
-  return planIn(now === undefined || reaches(now, agent) ? record : inCell(fieldsIn(record)['earlier']))
+  const current = parseRollout(record)
+  return planIn(current === undefined || reaches(current, agent) ? record : unwrapCell(fieldsIn(record)['earlier']))
 }
 
 function reaches({ stage, first, stopped }: Rollout, agent: string): boolean {
@@ -37,42 +38,48 @@ function reaches({ stage, first, stopped }: Rollout, agent: string): boolean {
   return agent === first || (stage === 'tenth' && Number.parseInt(digestOf(agent).slice(0, 4), 16) % 10 === 0)
 }
 
-/** The fields to set in the record of a plan. Undefined while there is nothing to do. */
-export function rolloutOf(
+/** Returns the fields to set in the plan's record to advance or stop its rollout, or undefined if no step is due. */
+export function advanceRollout(
   record: unknown,
   agents: Iterable<{ readonly agent: string; readonly conditions: Conditions }>,
   nowMs: number,
 ): Fields | undefined {
-  const now = rolloutIn(record)
-  if (now === undefined || now.stopped !== undefined) return undefined
+  const current = parseRollout(record)
+  if (current === undefined || current.stopped !== undefined) return undefined
   for (const { agent, conditions } of agents) {
     const atMs = revertsAt(agent, record, conditions)
     if (atMs === undefined) continue
     if (nowMs < atMs) return undefined
     return {
-      rollout: cellOf({ ...now, stopped: `${agent} is degraded since it has the plan: ${conditions.Ready?.says}` }),
+      rollout: wrapInCell({
+        ...current,
+        stopped: `${agent} is degraded since it has the plan: ${conditions.Ready?.says}`,
+      }),
     }
   }
-  if (nowMs - now.at < patienceMs) return undefined
-  return now.stage === 'one'
-    ? { rollout: cellOf({ ...now, stage: 'tenth', at: nowMs }) }
+  if (nowMs - current.at < soakTimeMs) return undefined
+  return current.stage === 'one'
+    ? { rollout: wrapInCell({ ...current, stage: 'tenth', at: nowMs }) }
     : { rollout: null, earlier: null }
 }
 
-/** When this agent gets the plan before back, unless it recovers. */
+/** Returns the time at which this agent reverts to the previous plan unless it recovers. */
 export function revertsAt(agent: string, record: unknown, { Ready }: Conditions): number | undefined {
-  const now = rolloutIn(record)
-  // One that keeps ending asks a person after the third time.
-  const isIll = Ready?.reason === 'degraded' || Ready?.reason === 'asks'
-  return now !== undefined && isIll && Ready.since >= now.at && reaches(now, agent)
-    ? Ready.since + patienceMs
+  const current = parseRollout(record)
+  // An agent in a crash loop is escalated after its third exit.
+  const isUnhealthy = Ready?.reason === 'degraded' || Ready?.reason === 'asks'
+  return current !== undefined && isUnhealthy && Ready.since >= current.at && reaches(current, agent)
+    ? Ready.since + soakTimeMs
     : undefined
 }
 
-/** The notes with which a changed plan begins. Without an agent that is ready, there is nothing to lose, and all get it at once. */
+/**
+ * Returns the record fields that start the rollout of a changed plan. If no agent is ready there is nothing to break,
+ * and all agents get the plan at once.
+ */
 export function beginRollout(before: Fields, first: string | undefined, nowMs: number): Fields {
   if (first === undefined) return { earlier: null, rollout: null }
-  // While a roll-out goes on or has stopped, most agents still have the plan before it.
-  const earlier = rolloutIn(before) === undefined ? fileIn(before) : inCell(before['earlier'])
-  return { earlier: cellOf(earlier), rollout: cellOf({ stage: 'one', first, at: nowMs }) }
+  // If a rollout is in progress or was stopped, most agents still run the plan that preceded it.
+  const earlier = parseRollout(before) === undefined ? manifestFieldsOf(before) : unwrapCell(before['earlier'])
+  return { earlier: wrapInCell(earlier), rollout: wrapInCell({ stage: 'one', first, at: nowMs }) }
 }

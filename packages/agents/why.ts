@@ -1,34 +1,37 @@
-/** Why an agent is not ready: the first cause that holds, in the order of the table, with its evidence and what follows from it. */
+/**
+ * Diagnoses why an agent is not ready. Rules are tried in table order; the first match supplies the cause, its evidence
+ * and what happens next.
+ */
 import { durationText } from '../../src/base/readable.ts'
 import type { AgentRecord, Holds } from './agent.ts'
 import { conditionNames, agentPhase } from './conditions.ts'
 import type { Condition, ConditionName, Conditions, AgentPhase } from './conditions.ts'
-import { object, text, whole, type ValueOf } from '../../src/base/schema.ts'
-import { channelsOf, runtimeKind, volumeEndsAt } from './parts.ts'
+import { object, string, integer, type ValueOf } from '../../src/base/schema.ts'
+import { channelsOf, runtimeKind, volumeExpiresAt } from './parts.ts'
 
-/** Facts about the whole space of an agent. */
-export interface Keeping {
+/** Status of the controller for an agent's space. */
+export interface ControllerStatus {
   readonly space: string
-  /** Whether a keeper is present. */
+  /** Whether a controller is present. */
   readonly isKept: boolean
-  /** Until this wall time, keepers look and repair nothing, as on their first day. */
+  /** Wall-clock end of the observe-only period, during which controllers make no repairs. */
   readonly looksUntil?: number
   readonly nowMs: number
 }
 
-export interface AgentEvidence extends Keeping {
+export interface AgentEvidence extends ControllerStatus {
   readonly agent: AgentRecord
   readonly holds: Holds
   readonly conditions: Conditions
 }
 
 export const causeSchema = object({
-  reason: text,
-  says: { ...text, description: 'The evidence.' },
-  next: text,
-  'who?': { ...text, description: 'The person who has to act.' },
-  'part?': { ...text, description: 'The kind of the part that shows it. Its next look says when something follows.' },
-  'since?': whole,
+  reason: string,
+  says: { ...string, description: 'The evidence.' },
+  next: string,
+  'who?': { ...string, description: 'The person who has to act.' },
+  'part?': { ...string, description: 'The kind of the part that shows it. Its next look says when something follows.' },
+  'since?': integer,
 })
 export type Cause = ValueOf<typeof causeSchema>
 
@@ -46,8 +49,8 @@ const notStarted = when('Running', ['not_started'])
 const notConnected = when('Reachable', ['not_connected', 'not_looked'])
 
 /**
- * A cause stands before those that it brings about: an agent without a model key hangs, and one that hangs does not answer its channels. Errors of
- * systems are told apart by their words.
+ * A cause precedes its consequences: an agent without a model key hangs, and a hung agent does not respond on its
+ * channels. Adapter errors are distinguished by their message text.
  */
 const rules: readonly Rule[] = [
   {
@@ -61,7 +64,7 @@ const rules: readonly Rule[] = [
     reason: 'deleting',
     finds: ({ agent: { deleting } }) => deleting && { says: `Deleted by ${deleting.by}`, since: deleting.at },
     next: ({ agent, nowMs }) => {
-      const leftMs = Math.max(0, (volumeEndsAt(agent) ?? 0) - nowMs)
+      const leftMs = Math.max(0, (volumeExpiresAt(agent) ?? 0) - nowMs)
       return `Its channels go first, then its container. Its volume stays for ${durationText(leftMs)}`
     },
   },
@@ -114,13 +117,15 @@ const rules: readonly Rule[] = [
   },
   {
     reason: 'no_secret',
-    finds: words(/secret .*missing/i),
+    finds: whenErrorMatches(/secret .*missing/i),
     next: retried,
     who: `${operator}, who puts the secret on its host`,
   },
   {
     reason: 'no_image',
-    finds: words(/^docker: .*(?:\bimage\b|manifest|\bpull|reference format)|cannot be pulled: the(?:re| registry)/i),
+    finds: whenErrorMatches(
+      /^docker: .*(?:\bimage\b|manifest|\bpull|reference format)|cannot be pulled: the(?:re| registry)/i,
+    ),
     next: retried,
     who: 'the author of its file, who names an image that exists',
   },
@@ -219,38 +224,44 @@ const rules: readonly Rule[] = [
 function when(name: ConditionName, reasons: readonly string[]): Rule['finds'] {
   return (evidence) => {
     const condition = evidence.conditions[name]
-    return condition !== undefined && reasons.includes(condition.reason) ? found(evidence, name, condition) : undefined
+    return condition !== undefined && reasons.includes(condition.reason)
+      ? toFinding(evidence, name, condition)
+      : undefined
   }
 }
 
-/** An error of a system with these words. */
-function words(pattern: RegExp): Rule['finds'] {
+/** Matches an adapter error by its message. */
+function whenErrorMatches(pattern: RegExp): Rule['finds'] {
   return (evidence) => {
     for (const name of conditionNames) {
       const condition = evidence.conditions[name]
       const isError = condition !== undefined && /_fails$|^cannot_ask$/.test(condition.reason)
-      if (isError && pattern.test(condition.says)) return found(evidence, name, condition)
+      if (isError && pattern.test(condition.says)) return toFinding(evidence, name, condition)
     }
     return undefined
   }
 }
 
-function found({ agent }: AgentEvidence, name: ConditionName, { says, since }: Condition): ReturnType<Rule['finds']> {
+function toFinding(
+  { agent }: AgentEvidence,
+  name: ConditionName,
+  { says, since }: Condition,
+): ReturnType<Rule['finds']> {
   const channel = channelsOf(agent).find(([kind]) => says.startsWith(`${kind}:`))?.[0]
   const part = name === 'Running' ? runtimeKind(agent.host ?? '') : name === 'Paid' ? 'access' : channel
   return { says, since, ...(part !== undefined && { part }) }
 }
 
-/** Undefined if the agent is ready and nothing threatens it. */
+/** Returns the first matching cause, or undefined if the agent is ready and not at risk. */
 export function causeOf(evidence: AgentEvidence): Cause | undefined {
   for (const { finds, next, ...rule } of rules) {
-    const evident = finds(evidence)
-    if (evident !== undefined) return { ...rule, ...evident, next: typeof next === 'string' ? next : next(evidence) }
+    const finding = finds(evidence)
+    if (finding !== undefined) return { ...rule, ...finding, next: typeof next === 'string' ? next : next(evidence) }
   }
   return undefined
 }
 
-const states: Readonly<Record<AgentPhase, string>> = {
+const phaseLabels: Readonly<Record<AgentPhase, string>> = {
   deleting: 'being deleted',
   needs_decision: 'waiting for a decision',
   stopped: 'stopped',
@@ -260,7 +271,7 @@ const states: Readonly<Record<AgentPhase, string>> = {
   ready: 'ready',
 }
 
-const fine: Readonly<Record<Exclude<ConditionName, 'Ready'>, string>> = {
+const conditionLabels: Readonly<Record<Exclude<ConditionName, 'Ready'>, string>> = {
   Paid: 'payment',
   Running: 'the container or process',
   ModelReady: 'the model key',
@@ -268,38 +279,41 @@ const fine: Readonly<Record<Exclude<ConditionName, 'Ready'>, string>> = {
   Working: 'its tasks',
 }
 
-/** Reasons of conditions that hold because there is nothing that could fail. */
-const needless: readonly string[] = ['free', 'no_pool', 'no_channel', 'no_checks']
+/** Reasons for which a condition holds vacuously, because there is nothing that could fail. */
+const vacuousReasons: readonly string[] = ['free', 'no_pool', 'no_channel', 'no_checks']
 
-/** One paragraph for people. `planned`: what the next look at the part does, and when. */
-export function paragraph(evidence: AgentEvidence, cause: Cause | undefined, planned?: string): string {
+/**
+ * Formats the diagnosis as one paragraph of text. `planned` describes what the next check of the affected child
+ * resource will do, and when.
+ */
+export function formatDiagnosis(evidence: AgentEvidence, cause: Cause | undefined, planned?: string): string {
   const { agent, holds, conditions, nowMs } = evidence
   const since = cause?.since ?? conditions.Ready?.since
-  const state = states[agentPhase(evidence)]
+  const state = phaseLabels[agentPhase(evidence)]
   const isShort = since === undefined || agent.deleting !== undefined
-  const lasts = isShort ? `is ${state}` : `has been ${state} for ${durationText(Math.max(0, nowMs - since))}`
-  const sentences = [`${agent.agent} ${lasts}`]
+  const statePhrase = isShort ? `is ${state}` : `has been ${state} for ${durationText(Math.max(0, nowMs - since))}`
+  const sentences = [`${agent.agent} ${statePhrase}`]
   if (cause !== undefined) {
     sentences.push(cause.says, cause.next)
     if (planned !== undefined && holds.pause === undefined) sentences.push(planned)
-    const well = Object.entries(fine).filter(([name]) => {
+    const healthy = Object.entries(conditionLabels).filter(([name]) => {
       const { is, reason = '' } = conditions[name as ConditionName] ?? {}
-      return is === 'yes' && !needless.includes(reason)
+      return is === 'yes' && !vacuousReasons.includes(reason)
     })
-    if (well.length > 0) sentences.push(`Fine: ${well.map(([, what]) => what).join(', ')}`)
+    if (healthy.length > 0) sentences.push(`Fine: ${healthy.map(([, label]) => label).join(', ')}`)
   }
   if (holds.pause !== undefined) {
     sentences.push(`It is paused by ${holds.pause.by}: nothing is done until \`skein agents resume ${agent.agent}\``)
   }
   sentences.push(cause?.who === undefined ? 'Nobody has to do anything' : `It needs ${cause.who}`)
   return sentences
-    .map((one, at) => `${at === 0 ? one : capital(one)}`.replace(/\.?$/, '.'))
+    .map((sentence, index) => `${index === 0 ? sentence : capitalize(sentence)}`.replace(/\.?$/, '.'))
     .join(' ')
     .replaceAll(/\s+/g, ' ')
 }
 
-/** A name such as `nobody/image:1` stays as it is. */
-export function capital(text: string): string {
+/** Capitalizes the first word, unless it is a name such as `acme/image:1`. */
+export function capitalize(text: string): string {
   if (!/^[a-z]+[ ,]/.test(text)) return text
   return text.charAt(0).toUpperCase() + text.slice(1)
 }

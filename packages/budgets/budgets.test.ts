@@ -1,8 +1,8 @@
 /** Budgets as operations: rights, spenders beside their usual rate, and the tasks that wait. */
 import { expect, onTestFinished, test } from 'vitest'
 import { openNode } from '../../src/node/open/open.ts'
-import { trusted, type Caller } from '../../src/service/access-rights.ts'
-import type { BudgetView, OneBudget } from './budgets.ts'
+import { trustedCaller, type Caller } from '../../src/service/access-rights.ts'
+import type { BudgetView, BudgetDetail } from './budgets.ts'
 import { Idempotency } from '../../src/service/idempotency.ts'
 import { operationsByName } from '../../src/service/operations/all-operations.ts'
 import { Service } from '../../src/service/service.ts'
@@ -11,7 +11,7 @@ async function opened() {
   const node = await openNode({ memory: true, name: 'oslo' })
   onTestFinished(() => node.close())
   const service = new Service(node, await Idempotency.open(node), async () => '')
-  const ask = async (what: string, args: object, caller: Caller = trusted('local')): Promise<unknown> =>
+  const ask = async (what: string, args: object, caller: Caller = trustedCaller('local')): Promise<unknown> =>
     operationsByName.get(what)?.run(service, caller, args as never)
   return { node, ask }
 }
@@ -26,7 +26,7 @@ test('a budget tells who spends it, what waits for it, and which nodes may spend
   await space.tasks.add('ticket/1', { input: null, spend: { budget: 'tokens', amount: 50 } })
   const { id } = node
   expect(await space.tasks.next(['ticket'], { waitMs: 0 })).toBeUndefined()
-  expect((await ask('budget', { space: 'shop', key: 'tokens' })) as OneBudget).toMatchObject({
+  expect((await ask('budget', { space: 'shop', key: 'tokens' })) as BudgetDetail).toMatchObject({
     value: { granted: 100, available: 10 },
     spenders: [
       { agent: 'ada', amount: 80 },

@@ -1,12 +1,20 @@
-/** Budgets: what is left, which node may spend it, and what holds it back. */
+/** Commands that show and change budgets: the remaining amount, the nodes that may spend it, and open reservations. */
 import { didYouMean } from '../../src/base/nearest.ts'
 import { countText, oneLine } from '../../src/base/readable.ts'
 import type { BudgetState } from '../../src/crdt/types/budget.ts'
-import { budgetPage, budgetsPage, makeBudget } from '../../src/service/words/budgets.ts'
+import { budgetPage, budgetsPage, createBudgetAction } from '../../src/service/words/budgets.ts'
 import { ifFound, type Client } from '../cli/client.ts'
-import { Refused, UsageError, reasonOption, wholeNumber, type Answer, type Call, type Command } from '../cli/command.ts'
-import { adviceText, told } from '../cli/told.ts'
-import { operate } from '../cli/commands/entries.ts'
+import {
+  CommandRejectedError,
+  UsageError,
+  reasonOption,
+  parseIntegerArgument,
+  type CommandResult,
+  type Call,
+  type Command,
+} from '../cli/command.ts'
+import { adviceText, renderResultPage } from '../cli/told.ts'
+import { applyEntryOperation } from '../cli/commands/entries.ts'
 
 const space = { name: 'SPACE' } as const
 const budget = { name: 'BUDGET' } as const
@@ -27,12 +35,12 @@ export const budgetCommands: readonly Command[] = [
       const client = call.client()
       if (inSpace === undefined || key === undefined) {
         const answer = await client.call('budgets', { space: inSpace })
-        return told(call, answer.budgets, budgetsPage(answer))
+        return renderResultPage(call, answer.budgets, budgetsPage(answer))
       }
-      const found = await ifFound(client.call('budget', { space: inSpace, key }))
-      if (found === undefined) throw await unknown(client, inSpace, key)
-      const { value, ...more } = found
-      return told(call, { ...value, ...more }, budgetPage(found))
+      const detail = await ifFound(client.call('budget', { space: inSpace, key }))
+      if (detail === undefined) throw await budgetNotFound(client, inSpace, key)
+      const { value, ...more } = detail
+      return renderResultPage(call, { ...value, ...more }, budgetPage(detail))
     },
   },
   {
@@ -62,7 +70,7 @@ export const budgetCommands: readonly Command[] = [
       const [, , text = ''] = call.args
       const [every = '0 0 1 * *', timeZone = 'UTC'] = [call.text('every'), call.text('zone')]
       const done = text === '0' ? 'no more refills' : 'it refills, the first time within a second'
-      return written(call, { op: 'refill', amount: wholeNumber(text, 'AMOUNT'), every, timeZone }, done)
+      return applyAndReport(call, { op: 'refill', amount: parseIntegerArgument(text, 'AMOUNT'), every, timeZone }, done)
     },
   },
   {
@@ -83,7 +91,7 @@ export const budgetCommands: readonly Command[] = [
     examples: ['skein budget refund shop refunds 3f2a0c0b51d2e6f4-7'],
     async run(call) {
       const [, , id = ''] = call.args
-      return written(call, { op: 'refund', id }, `${id} is free again`)
+      return applyAndReport(call, { op: 'refund', id }, `${id} is free again`)
     },
   },
 ]
@@ -92,32 +100,36 @@ async function read(client: Client, inSpace: string, key: string): Promise<Budge
   return (await client.call('get', { space: inSpace, key, type: 'budget' })).value as BudgetState
 }
 
-async function unknown(client: Client, inSpace: string, key: string): Promise<Refused> {
+async function budgetNotFound(client: Client, inSpace: string, key: string): Promise<CommandRejectedError> {
   const { budgets = [] } = (await ifFound(client.call('budgets', { space: inSpace }))) ?? {}
-  const known = budgets.map((one) => one.key)
-  const others = known.length === 0 ? '' : ` It has ${countText(known.length, 'budget')}.`
-  const hint = adviceText(makeBudget(inSpace, key))
-  return new Refused('not_found', `space ${inSpace} has no budget ${key}.${didYouMean(key, known)}${others}`, hint)
+  const keys = budgets.map((view) => view.key)
+  const others = keys.length === 0 ? '' : ` It has ${countText(keys.length, 'budget')}.`
+  const hint = adviceText(createBudgetAction(inSpace, key))
+  return new CommandRejectedError(
+    'not_found',
+    `space ${inSpace} has no budget ${key}.${didYouMean(key, keys)}${others}`,
+    hint,
+  )
 }
 
-async function change(call: Call, op: 'grant' | 'revoke'): Promise<Answer> {
+async function change(call: Call, op: 'grant' | 'revoke'): Promise<CommandResult> {
   const [inSpace = '', key = '', text = ''] = call.args
-  const of = wholeNumber(text, 'AMOUNT')
-  if (of < 1) throw new UsageError(`AMOUNT is 1 or more, not ${text}`)
+  const quantity = parseIntegerArgument(text, 'AMOUNT')
+  if (quantity < 1) throw new UsageError(`AMOUNT is 1 or more, not ${text}`)
   const client = call.client()
   if (op === 'grant' && !call.has('new') && (await ifFound(read(client, inSpace, key))) === undefined)
-    throw await unknown(client, inSpace, key)
-  return written(call, { op, amount: of }, op === 'grant' ? `granted ${of}` : `revoked ${of}`)
+    throw await budgetNotFound(client, inSpace, key)
+  return applyAndReport(call, { op, amount: quantity }, op === 'grant' ? `granted ${quantity}` : `revoked ${quantity}`)
 }
 
-/** Makes the change, and says what is available then. */
-async function written(
+/** Applies the operation and reports the amount available afterwards. */
+async function applyAndReport(
   call: Call,
   operation: Readonly<Record<string, unknown>> & { readonly op: string },
   done: string,
-): Promise<Answer> {
+): Promise<CommandResult> {
   const [inSpace = '', key = ''] = call.args
-  await operate(call, { type: 'budget', ...operation })
+  await applyEntryOperation(call, { type: 'budget', ...operation })
   const value = await read(call.client(), inSpace, key)
   return { data: { space: inSpace, key, ...value }, text: oneLine(`${done}: ${key} has ${value.available} available`) }
 }

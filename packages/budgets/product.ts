@@ -1,7 +1,7 @@
-/** What a fleet may spend. */
-import type { Product } from '../../src/service/product.ts'
+/** The plugin for budget reports. */
+import type { Plugin } from '../../src/service/product.ts'
 
 export const budgetsProduct = {
   name: 'budgets',
   operations: async () => (await import('./operations.ts')).budgetOperations,
-} satisfies Product
+} satisfies Plugin

@@ -16,15 +16,24 @@ import { tokensPath } from '../../src/node/storage/data-dir.ts'
 import { openNode } from '../../src/node/open/open.ts'
 import { Client } from './client.ts'
 import { readLines } from './read-lines.ts'
-import { OutOfReach, Refused, UsageError, countOf, sayable, type Answer, type Call, type Table } from './command.ts'
+import {
+  UnreachableError,
+  CommandRejectedError,
+  UsageError,
+  countOption,
+  toErrorReport,
+  type CommandResult,
+  type Call,
+  type Table,
+} from './command.ts'
 import { commands } from './commands/all-commands.ts'
-import { commandIn, parse } from './parse.ts'
+import { matchCommand, parse } from './parse.ts'
 import { Screen } from './screen.ts'
 
 const nowhere = { write: () => true }
 
-async function answered(words: readonly string[], more: Partial<Call> = {}): Promise<Answer | undefined> {
-  const found = commandIn(words, commands)
+async function answered(words: readonly string[], more: Partial<Call> = {}): Promise<CommandResult | undefined> {
+  const found = matchCommand(words, commands)
   if (found === undefined) throw new Error(`there is no command ${words.join(' ')}`)
   const { args, options } = parse(found.command, found.rest)
   const call: Partial<Call> = {
@@ -57,9 +66,9 @@ function portOf(server: Server): number {
 
 test('an option for a number of items takes a whole number from 1; without it all are shown', () => {
   const given = (text: string | undefined): Call => ({ text: () => text }) as Partial<Call> as Call
-  expect(countOf(given('3'), 'limit')).toBe(3)
-  expect(countOf(given(undefined), 'limit')).toBe(Infinity)
-  for (const wrong of ['x', '0', '-1', '']) expect(() => countOf(given(wrong), 'limit'), wrong).toThrow(UsageError)
+  expect(countOption(given('3'), 'limit')).toBe(3)
+  expect(countOption(given(undefined), 'limit')).toBe(Infinity)
+  for (const wrong of ['x', '0', '-1', '']) expect(() => countOption(given(wrong), 'limit'), wrong).toThrow(UsageError)
 })
 
 test('a line that comes in thousands of pieces takes no longer than many short ones', async () => {
@@ -140,7 +149,7 @@ test('on a narrow terminal `peers` shows how far peers are behind, or their addr
 test('a purge of a missing key asks whether the key is right, and names the nodes that have not finished', async () => {
   const client = answering((name) => {
     if (name === 'purge') return { done: ['a'], waiting: ['b'] }
-    throw new Refused('not_found', 'there is none', '')
+    throw new CommandRejectedError('not_found', 'there is none', '')
   })
   const answer = await answered(['purge', 's', 'k', '--timeout', '0'], { client: () => client })
   expect(answer).toMatchObject({ yes: false, text: 'purged at a' })
@@ -212,12 +221,12 @@ test('if the node goes away in the middle, no file looks complete, and the user 
   const [from, to] = [folder.path('from'), folder.path('to')]
   const lines = Array.from({ length: 1_200 }, (_, i) => `{"space":"s","key":"k${i}","type":"counter","value":1}\n`)
   await writeFile(from, lines.join(''))
-  const gone = new OutOfReach('unreachable', 'the node is away', 'Start it.')
+  const gone = new UnreachableError('unreachable', 'the node is away', 'Start it.')
   let asked = 0
   const answers = (answer: unknown) => (asked++ === 0 ? Promise.resolve(answer) : Promise.reject(gone))
   const client = answering(
     (name) => answers(name === 'list' ? { entries: [{ key: 'k', type: 'counter', value: 1 }], cursor: 'k' } : {}),
-    { open: () => Promise.reject(new Refused('not_found', 'it is not there', '')) },
+    { open: () => Promise.reject(new CommandRejectedError('not_found', 'it is not there', '')) },
   )
   const more: Partial<Call> = { client: () => client }
   await expect(answered(['export', to, '--space', 's'], more)).rejects.toBe(gone)
@@ -242,7 +251,7 @@ test('an import reports entries that exist already, unless an option says what t
   const client = answering((_, { operations }) => posted.push(...(operations as readonly unknown[])), {
     open: async (_, path) => {
       if (path.endsWith('/old')) return Readable.from([]) as IncomingMessage
-      throw new Refused('not_found', 'it is not there', '')
+      throw new CommandRejectedError('not_found', 'it is not there', '')
     },
   })
   const more: Partial<Call> = { client: () => client }
@@ -276,7 +285,7 @@ test('an import skips an entry that is too large for one answer', async () => {
 
 test('the error for an unreadable file gives the reason', async () => {
   const failed = await answered(['restore', '/dev/null', '--dir', '/no/such/place', '--identity', '/no/key']).catch(
-    sayable,
+    toErrorReport,
   )
   expect(failed).toMatchObject({ code: 'file_failed', message: '/no/key cannot be read: no such file or directory' })
   await using folder = await temporary()
@@ -287,7 +296,7 @@ test('the error for an unreadable file gives the reason', async () => {
     [['import', dir], { code: 'file_failed', message: `${dir} ${why}` }],
     [['restore', dir, '--dir', folder.path('made')], { code: 'backup_invalid', message: `this backup ${why}` }],
   ] as const) {
-    expect(await answered(words, { client }).catch(sayable)).toMatchObject(said)
+    expect(await answered(words, { client }).catch(toErrorReport)).toMatchObject(said)
   }
 })
 

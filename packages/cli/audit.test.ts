@@ -3,7 +3,7 @@ import { readFile, writeFile } from 'node:fs/promises'
 import { expect, test } from 'vitest'
 import { temporary } from '../../test/support/service/http/server.test-kit.ts'
 import { openNode } from '../../src/node/open/open.ts'
-import { copyProof, exportToFile } from './commands/audit.ts'
+import { verifyAuditFile, exportToFile } from './commands/audit.ts'
 import type { Call } from './command.ts'
 
 const exporting = (path: string): Call => ({ args: [], text: () => path }) as unknown as Call
@@ -27,7 +27,7 @@ test('[AU2] a copy that was cut at its beginning is noticed, also if its lines w
   const path = folder.path('audit.jsonl')
   const proofOf = async (some: readonly object[]): Promise<unknown> => {
     await writeFile(path, some.map((line) => `${JSON.stringify(line)}\n`).join(''))
-    return (await copyProof(path)).data
+    return (await verifyAuditFile(path)).data
   }
   expect(await proofOf(lines)).toMatchObject({ isIntact: true, first: 1, lines: 5 })
   expect(await proofOf(lines.slice(2))).toMatchObject({ isIntact: true, first: 3, lines: 3 })

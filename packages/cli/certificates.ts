@@ -1,4 +1,4 @@
-/** TLS certificates from files, which may be renewed while the node runs. */
+/** Loads TLS certificates from files, and reloads them if they are renewed while the node runs. */
 import { X509Certificate, createPrivateKey } from 'node:crypto'
 import { createSecureContext } from 'node:tls'
 import { isDeepStrictEqual } from 'node:util'
@@ -8,35 +8,35 @@ import { readTextFile } from './files.ts'
 export interface Certificates {
   readonly cert: string | undefined
   readonly key: string | undefined
-  /** The authorities whose certificates are trusted. */
+  /** The trusted certificate authorities. */
   readonly ca?: string | undefined
 }
 
-/** How often to check the files for changes. A guess: nobody renews a certificate in its last seconds. */
-const lookAgainMs = 2_000
+/** Interval for polling the files. Untuned; certificates are not renewed in their last seconds. */
+const pollIntervalMs = 2_000
 
-/** Reads these files. Throws if their contents cannot be used. */
+/** Reads and validates the files. Throws if their contents are unusable. */
 export function certificatesIn(files: Certificates): Certificates {
   const [cert, key, ca] = [files.cert, files.key, files.ca].map((path) =>
     path === undefined ? path : readTextFile(path),
   )
-  if (ca !== undefined) readAs(files.ca, () => new X509Certificate(ca))
+  if (ca !== undefined) parseOrThrow(files.ca, () => new X509Certificate(ca))
   if (cert !== undefined && key !== undefined) {
-    const secret = readAs(files.key, () => createPrivateKey(key))
-    if (!readAs(files.cert, () => new X509Certificate(cert)).checkPrivateKey(secret)) {
+    const privateKey = parseOrThrow(files.key, () => createPrivateKey(key))
+    if (!parseOrThrow(files.cert, () => new X509Certificate(cert)).checkPrivateKey(privateKey)) {
       throw new Error(`${files.key} is not the key of ${files.cert}`)
     }
-    readAs(files.cert, () => createSecureContext({ cert, key }))
+    parseOrThrow(files.cert, () => createSecureContext({ cert, key }))
   }
   return { cert, key, ca }
 }
 
-/** When the certificate expires, in milliseconds since 1970. */
+/** Returns the certificate's expiry time, in milliseconds since the Unix epoch. */
 export function expiryMs(cert: string): number {
   return new X509Certificate(cert).validToDate.getTime()
 }
 
-/** Undefined while the certificate is valid. */
+/** Returns a warning if the certificate is expired or not yet valid, and undefined otherwise. */
 export function outOfDate(path: string | undefined, { cert }: Certificates): string | undefined {
   if (cert === undefined) return undefined
   const { validFromDate: from, validToDate: to } = new X509Certificate(cert)
@@ -46,37 +46,40 @@ export function outOfDate(path: string | undefined, { cert }: Certificates): str
 }
 
 /**
- * The contents of the files, updated when they are renewed. The returned object changes in place, so new connections use the
- * new certificates. While only half of a pair is renewed, the previous pair stays.
+ * Reads the files and watches them for renewal. The returned object is updated in place, so new connections use the new
+ * certificates. While only half of a key pair has been replaced, the previous pair stays in use.
  */
-export function renewed(files: Certificates, told: (what: string, isWrong: boolean) => void): Certificates {
-  const held = certificatesIn(files)
-  let last = { ...held }
-  let wrong: string | undefined = outOfDate(files.cert, held)
-  const complain = (what: string | undefined): void => {
-    if (what !== undefined && what !== wrong) told(what, true)
-    wrong = what
+export function watchCertificates(
+  files: Certificates,
+  report: (message: string, isProblem: boolean) => void,
+): Certificates {
+  const current = certificatesIn(files)
+  let last = { ...current }
+  let lastWarning: string | undefined = outOfDate(files.cert, current)
+  const warnOnce = (warning: string | undefined): void => {
+    if (warning !== undefined && warning !== lastWarning) report(warning, true)
+    lastWarning = warning
   }
-  const look = (): void => {
+  const poll = (): void => {
     try {
-      const found = certificatesIn(files)
-      if (!isDeepStrictEqual(found, last)) {
-        last = found
-        Object.assign(held, found)
-        told(`${files.cert ?? files.ca} was renewed, and is in use`, false)
+      const loaded = certificatesIn(files)
+      if (!isDeepStrictEqual(loaded, last)) {
+        last = loaded
+        Object.assign(current, loaded)
+        report(`${files.cert ?? files.ca} was renewed, and is in use`, false)
       }
-      complain(outOfDate(files.cert, found))
+      warnOnce(outOfDate(files.cert, loaded))
     } catch (error) {
-      complain(`${(error as Error).message}; the previous certificate stays in use`)
+      warnOnce(`${(error as Error).message}; the previous certificate stays in use`)
     }
   }
-  setInterval(look, lookAgainMs).unref()
-  return held
+  setInterval(poll, pollIntervalMs).unref()
+  return current
 }
 
-function readAs<Made>(path: string | undefined, make: () => Made): Made {
+function parseOrThrow<Parsed>(path: string | undefined, parse: () => Parsed): Parsed {
   try {
-    return make()
+    return parse()
   } catch (error) {
     throw new Error(`${path} cannot be used: ${(error as Error).message}`, { cause: error })
   }

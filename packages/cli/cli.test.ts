@@ -18,7 +18,7 @@ import { repositoryCommands } from '../repository/commands.ts'
 import { runCommand } from './serve/commands.ts'
 import { taskCommands } from './commands/tasks.ts'
 import { uiCommand } from './commands/ui.ts'
-import { commandIn } from './parse.ts'
+import { matchCommand } from './parse.ts'
 import { isFullSize } from '../../test/support/random-runs.ts'
 
 let dir: string
@@ -38,7 +38,7 @@ afterAll(async () => {
 })
 
 function run(words: readonly string[], options: RunOptions = {}): Promise<Said> {
-  const found = commandIn(words, commands)
+  const found = matchCommand(words, commands)
   if (found !== undefined) ran.add(found.command.name)
   return skein(words, { cwd: dir, ...options, environment: { SKEIN_NODE: node.ready.http, ...options.environment } })
 }

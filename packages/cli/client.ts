@@ -1,26 +1,26 @@
 /**
- * The node, over HTTP. It uses only `node:http`, so that a short command does not load half a library. Throws `OutOfReach` if
- * the node does not answer, and `Refused` if it answers with a problem.
+ * The CLI's HTTP client for a node. It uses only `node:http`, to keep the startup of short commands cheap. Throws
+ * `UnreachableError` if the node does not respond, and `CommandRejectedError` if it responds with an error.
  */
 import type { ClientRequest, IncomingMessage } from 'node:http'
 import { urlToHttpOptions } from 'node:url'
 import { SkeinError } from '../../src/base/errors.ts'
-import { fieldsIn, jsonIn, textIn } from '../../src/base/value.ts'
+import { asFields, tryParseJson, asString } from '../../src/base/value.ts'
 import type { SkeinClient } from '../client/client.ts'
-import type { AnswerOf, ArgumentsOf, CallName, Listing } from '../../src/service/calls.ts'
-import { OutOfReach, Refused, UsageError } from './command.ts'
+import type { ResponseOf, ArgumentsOf, CallName, PagedCallName } from '../../src/service/calls.ts'
+import { UnreachableError, CommandRejectedError, UsageError } from './command.ts'
 import { programName } from './program.ts'
-import { addressIn, usualNode } from './reach-node.ts'
+import { resolveNodeAddress, defaultNodeUrl } from './reach-node.ts'
 
 /**
- * How long to wait for an answer. A guess: a loopback node answers in milliseconds, a remote one in tenths of a second. If the
- * node itself is told to wait, that time is added.
+ * Default response timeout. Untuned: a loopback node responds in milliseconds, a remote one in tenths of a second. If
+ * the request asks the node to wait, that time is added.
  */
-export const answerMs = 15_000
-/** For requests that do long work before the answer: anti-entropy with a remote peer, or rewriting a store. A guess. */
-export const workMs = 300_000
-/** The hint for a request that was sent but not answered. */
-const mayBeDone = 'If that was a change, the node may have made it all the same: check before you repeat it.'
+export const responseTimeoutMs = 15_000
+/** Timeout for long-running requests, such as anti-entropy with a remote peer or rewriting a store. Untuned. */
+export const longRequestTimeoutMs = 300_000
+/** Hint for a request that was sent but got no response. */
+const unknownOutcomeHint = 'If that was a change, the node may have made it all the same: check before you repeat it.'
 
 export interface ClientConfig {
   readonly node: string
@@ -28,15 +28,18 @@ export interface ClientConfig {
   readonly agent: string | undefined
 }
 
-export interface Ask {
+export interface RequestOptions {
   readonly headers?: Readonly<Record<string, string>>
   readonly body?: unknown
-  /** The longest silence before the request fails. */
+  /** Maximum idle time before the request fails. */
   readonly timeoutMs?: number
   readonly signal?: AbortSignal
 }
 
-/** Arguments as a person wrote them. The node checks the words, and says which ones there are. */
+/**
+ * Arguments as the user typed them, with string literal types widened. The node validates the values and lists the
+ * valid ones.
+ */
 export type AsTyped<T> = T extends string
   ? string
   : T extends readonly (infer Item)[]
@@ -45,52 +48,53 @@ export type AsTyped<T> = T extends string
       ? { readonly [Name in keyof T]: AsTyped<T[Name]> | (undefined extends T[Name] ? undefined : never) }
       : T
 
-type Asked<Name extends CallName> =
+type CallArguments<Name extends CallName> =
   Record<never, never> extends ArgumentsOf<Name>
-    ? [args?: AsTyped<ArgumentsOf<Name>>, ask?: Waiting]
-    : [args: AsTyped<ArgumentsOf<Name>>, ask?: Waiting]
+    ? [args?: AsTyped<ArgumentsOf<Name>>, ask?: WaitOptions]
+    : [args: AsTyped<ArgumentsOf<Name>>, ask?: WaitOptions]
 
-type Waiting = Pick<Ask, 'timeoutMs' | 'signal'>
+type WaitOptions = Pick<RequestOptions, 'timeoutMs' | 'signal'>
 
 export class Client {
   readonly node: string
   readonly #base: URL
-  /** The path of the node's own socket, if the node is asked there and not at a port. */
+  /** Path of the node's Unix socket, if it is used instead of a TCP port. */
   readonly #socketPath: string | undefined
   readonly #config: ClientConfig
 
   constructor(config: ClientConfig) {
     this.node = config.node
-    // A token from a file ends with a line break.
+    // A token read from a file ends with a newline.
     this.#config = { ...config, token: config.token?.trim() }
     if (/[^!-~]/.test(this.#config.token ?? ''))
       throw new UsageError('SKEIN_TOKEN has characters that are not allowed in a token')
-    this.#socketPath = /^unix:(?:\/\/)?(.+)$/.exec(addressIn(config.node))?.[1]
-    this.#base = baseOf(this.#socketPath === undefined ? config.node : 'http://localhost')
+    this.#socketPath = /^unix:(?:\/\/)?(.+)$/.exec(resolveNodeAddress(config.node))?.[1]
+    this.#base = parseBaseUrl(this.#socketPath === undefined ? config.node : 'http://localhost')
   }
 
-  /** For `connect`, which knows no data directories. */
+  /** The address in the form that `connect` accepts, which cannot resolve a data directory. */
   get address(): string {
     return this.#socketPath === undefined ? this.node : `unix:${this.#socketPath}`
   }
 
   /**
-   * Carries out an operation of the node. All of its types follow from its row in `service/operations/`.
+   * Runs an operation on the node. Argument and response types are derived from its definition in
+   * `service/operations/`.
    *
    *     const { tasks } = await client.call('listTasks', { space: 'fleet', state: 'asking' })
    */
-  call<Name extends CallName>(name: Name, ...[args, ask]: Asked<Name>): Promise<AnswerOf<Name>> {
+  call<Name extends CallName>(name: Name, ...[args, options]: CallArguments<Name>): Promise<ResponseOf<Name>> {
     const path = `/v1/call/${name}`
-    const answer = this.json('POST', path, { ...ask, body: args ?? {} }).catch((error: unknown) => {
-      if (error instanceof Refused && error.message === `there is no POST ${path}`)
-        return this.#onStream(name, args, ask)
+    const response = this.json('POST', path, { ...options, body: args ?? {} }).catch((error: unknown) => {
+      if (error instanceof CommandRejectedError && error.message === `there is no POST ${path}`)
+        return this.#callOverStream(name, args, options)
       throw error
     })
-    return answer as Promise<AnswerOf<Name>>
+    return response as Promise<ResponseOf<Name>>
   }
 
-  /** Asks a node of version 0.2, which has all operations on its stream, but not at `/v1/call`. */
-  async #onStream(name: CallName, args: unknown, { signal }: Waiting = {}): Promise<unknown> {
+  /** Fallback for version 0.2 nodes, which serve every operation on the stream but have no `/v1/call`. */
+  async #callOverStream(name: CallName, args: unknown, { signal }: WaitOptions = {}): Promise<unknown> {
     const { operationsByName } = await import('../../src/service/operations/all-operations.ts')
     const { agent } = this.#config
     const takesAgent = 'agent' in Object(operationsByName.get(name)?.parameters['properties'])
@@ -99,11 +103,11 @@ export class Client {
       return await client.ask(name, { ...(takesAgent && { agent }), ...(args as object) }, signal)
     } catch (error) {
       if (!(error instanceof SkeinError)) throw error
-      throw new Refused(error.code, error.message, error.hint, error.details)
+      throw new CommandRejectedError(error.code, error.message, error.hint, error.details)
     }
   }
 
-  /** The client of programs, for a command that keeps a connection. It is loaded on demand. */
+  /** Opens an application client, for commands that need a persistent connection. The module is loaded on demand. */
   async connect(): Promise<SkeinClient> {
     const { connect } = await import('../client/node.ts')
     const { token, agent } = this.#config
@@ -115,25 +119,28 @@ export class Client {
     })
   }
 
-  async json(method: string, path: string, ask: Ask = {}): Promise<unknown> {
-    const response = await this.open(method, path, { timeoutMs: answerMs, ...ask })
-    const text = await wholeText(response, this.node)
+  async json(method: string, path: string, options: RequestOptions = {}): Promise<unknown> {
+    const response = await this.open(method, path, { timeoutMs: responseTimeoutMs, ...options })
+    const text = await readBody(response, this.node)
     if (text === '') return undefined
-    const answer = jsonIn(text)
-    if (answer === undefined) throw notANode(this.node)
-    return answer
+    const body = tryParseJson(text)
+    if (body === undefined) throw notANode(this.node)
+    return body
   }
 
-  /** The answer as a stream. Its status was checked and is a success. With the header `upgrade`, its socket belongs to the caller. */
-  async open(method: string, path: string, ask: Ask = {}): Promise<IncomingMessage> {
+  /**
+   * Sends a request and returns the response as a stream. Throws unless the status is a success. If the request has an
+   * `upgrade` header, the caller owns the socket.
+   */
+  async open(method: string, path: string, options: RequestOptions = {}): Promise<IncomingMessage> {
     const { token, agent } = this.#config
     const headers = {
       accept: 'application/json',
-      ...(ask.body !== undefined && { 'content-type': 'application/json' }),
+      ...(options.body !== undefined && { 'content-type': 'application/json' }),
       ...(token !== undefined && { authorization: `Bearer ${token}` }),
       // Headers are ASCII, but agent names may not be.
       ...(agent !== undefined && { 'skein-agent': encodeURIComponent(agent) }),
-      ...ask.headers,
+      ...options.headers,
     }
     // Do not import node:http: the import evaluates all of its exports, among them a WebSocket client that costs 14 MB and 30
     // ms.
@@ -148,7 +155,7 @@ export class Client {
           headers,
           agent: false,
           ...(this.#socketPath !== undefined && { socketPath: this.#socketPath }),
-          ...(ask.signal !== undefined && { signal: ask.signal }),
+          ...(options.signal !== undefined && { signal: options.signal }),
         },
         resolve,
       )
@@ -157,76 +164,82 @@ export class Client {
         socket.unshift(head)
         resolve(response)
       })
-      request.on('error', (error: NodeJS.ErrnoException) => reject(outOfReach(error, this.node, ask.signal)))
-      if (ask.timeoutMs !== undefined) {
-        request.setTimeout(ask.timeoutMs, () => {
-          const hint = `It may be busy, or the address is not a node: look at its log. ${mayBeDone}`
+      request.on('error', (error: NodeJS.ErrnoException) =>
+        reject(toUnreachableError(error, this.node, options.signal)),
+      )
+      if (options.timeoutMs !== undefined) {
+        request.setTimeout(options.timeoutMs, () => {
+          const hint = `It may be busy, or the address is not a node: look at its log. ${unknownOutcomeHint}`
           request.destroy(
-            new OutOfReach('timeout', `${this.node} did not answer within ${(ask.timeoutMs ?? 0) / 1000} s`, hint),
+            new UnreachableError(
+              'timeout',
+              `${this.node} did not answer within ${(options.timeoutMs ?? 0) / 1000} s`,
+              hint,
+            ),
           )
         })
       }
-      request.end(ask.body === undefined ? undefined : JSON.stringify(ask.body))
+      request.end(options.body === undefined ? undefined : JSON.stringify(options.body))
     })
     if (response.statusCode !== undefined && response.statusCode < 300) return response
-    const { code, detail, action, details } = fieldsIn(jsonIn(await wholeText(response, this.node)))
+    const { code, detail, action, details } = asFields(tryParseJson(await readBody(response, this.node)))
     if (typeof code !== 'string') throw notANode(this.node)
-    throw new Refused(code, textIn(detail) ?? code, textIn(action) ?? '', fieldsIn(details))
+    throw new CommandRejectedError(code, asString(detail) ?? code, asString(action) ?? '', asFields(details))
   }
 }
 
-/** All answers of a listing that the node gives page by page. */
-export async function* pagesOf<Name extends Listing>(
+/** Yields every page of a paginated listing. */
+export async function* pagesOf<Name extends PagedCallName>(
   client: Client,
   name: Name,
   args: AsTyped<ArgumentsOf<Name>>,
-): AsyncGenerator<AnswerOf<Name>, void, void> {
+): AsyncGenerator<ResponseOf<Name>, void, void> {
   let cursor: string | undefined
   do {
-    const page = await client.call(name, ...([{ ...args, cursor }] as unknown as Asked<Name>))
-    yield page as Awaited<AnswerOf<Name>>
+    const page = await client.call(name, ...([{ ...args, cursor }] as unknown as CallArguments<Name>))
+    yield page as Awaited<ResponseOf<Name>>
     cursor = (page as { readonly cursor?: string }).cursor
   } while (cursor !== undefined)
 }
 
-/** Undefined if the node answers `not_found`. */
-export async function ifFound<Found>(asked: Promise<Found>): Promise<Found | undefined> {
+/** Awaits a request, and returns undefined if it fails with `not_found`. */
+export async function ifFound<Result>(request: Promise<Result>): Promise<Result | undefined> {
   try {
-    return await asked
+    return await request
   } catch (error) {
-    if (error instanceof Refused && error.code === 'not_found') return undefined
+    if (error instanceof CommandRejectedError && error.code === 'not_found') return undefined
     throw error
   }
 }
 
-function baseOf(node: string): URL {
-  const written = /^\w+:\/\//.test(node) ? node : `http://${node}`
-  const url = URL.canParse(written) ? new URL(written) : undefined
+function parseBaseUrl(node: string): URL {
+  const withScheme = /^\w+:\/\//.test(node) ? node : `http://${node}`
+  const url = URL.canParse(withScheme) ? new URL(withScheme) : undefined
   if (url === undefined || !/^https?:$/.test(url.protocol)) {
-    throw new UsageError(`${node} is not the address of a node, such as ${usualNode}`)
+    throw new UsageError(`${node} is not the address of a node, such as ${defaultNodeUrl}`)
   }
   return url
 }
 
-async function wholeText(response: IncomingMessage, node: string): Promise<string> {
+async function readBody(response: IncomingMessage, node: string): Promise<string> {
   let text = ''
   try {
-    for await (const piece of response.setEncoding('utf8') as AsyncIterable<string>) text += piece
+    for await (const chunk of response.setEncoding('utf8') as AsyncIterable<string>) text += chunk
   } catch (error) {
-    throw outOfReach(error as Error, node, undefined)
+    throw toUnreachableError(error as Error, node, undefined)
   }
   return text
 }
 
-function notANode(node: string): OutOfReach {
-  const what = `${node} does not answer as a Skein node would`
-  return new OutOfReach('no_node', what, 'Check the address in --node or SKEIN_NODE.')
+function notANode(node: string): UnreachableError {
+  const message = `${node} does not answer as a Skein node would`
+  return new UnreachableError('no_node', message, 'Check the address in --node or SKEIN_NODE.')
 }
 
-function outOfReach(error: Error, node: string, signal: AbortSignal | undefined): Error {
-  if (error instanceof OutOfReach || signal?.aborted === true) return error
+function toUnreachableError(error: Error, node: string, signal: AbortSignal | undefined): Error {
+  if (error instanceof UnreachableError || signal?.aborted === true) return error
   const { code = '' } = error as NodeJS.ErrnoException
-  const why: Readonly<Record<string, string>> = {
+  const reasons: Readonly<Record<string, string>> = {
     ECONNREFUSED: 'no program listens there',
     ENOENT: 'there is no such socket',
     EACCES: 'this user may not open that socket',
@@ -234,6 +247,10 @@ function outOfReach(error: Error, node: string, signal: AbortSignal | undefined)
     ECONNRESET: 'it closed the connection',
   }
   const advice = `Start a node with \`${programName} up\`, or give its address with --node or SKEIN_NODE.`
-  const hint = code === 'ECONNRESET' ? `${mayBeDone} ${advice}` : advice
-  return new OutOfReach('unreachable', `the node at ${node} cannot be reached: ${why[code] ?? error.message}`, hint)
+  const hint = code === 'ECONNRESET' ? `${unknownOutcomeHint} ${advice}` : advice
+  return new UnreachableError(
+    'unreachable',
+    `the node at ${node} cannot be reached: ${reasons[code] ?? error.message}`,
+    hint,
+  )
 }

@@ -1,15 +1,15 @@
 /**
- * What defines a command: data for help, docs/reference/cli.md and the parser, and one function. To add a command,
- * add an entry to a file in commands/ and a line to the table.
+ * The definition of a command: one function, plus the data that drives the parser, the help and docs/reference/cli.md.
+ * To add a command, add an entry to a file in commands/ and a line to the command table.
  */
 import { SkeinError } from '../../src/base/errors.ts'
 import type { EntryOperation } from '../../src/conflicts/record/choice.ts'
-import { received } from '../../src/base/json.ts'
+import { parseUntrustedJson } from '../../src/base/json.ts'
 import type { Value } from '../../src/base/value.ts'
 import type { Client } from './client.ts'
 import type { Screen } from './screen.ts'
 
-/** Wrong usage: exit code 2. The command's usage is printed too. */
+/** Invalid usage: exit code 2. The command's usage line is printed as well. */
 export class UsageError extends Error {}
 
 class Failure extends Error {
@@ -24,11 +24,11 @@ class Failure extends Error {
 }
 
 /** The node cannot be reached, or the directory cannot be opened: exit code 3. */
-export class OutOfReach extends Failure {}
+export class UnreachableError extends Failure {}
 
-/** The node answered with a problem: exit code 1. */
-export class Refused extends Failure {
-  /** For programs, such as the argument that is wrong. */
+/** The node responded with an error: exit code 1. */
+export class CommandRejectedError extends Failure {
+  /** Machine-readable details, such as the name of the invalid argument. */
   readonly details: Readonly<Record<string, unknown>>
 
   constructor(code: string, message: string, hint: string, details: Readonly<Record<string, unknown>> = {}) {
@@ -38,7 +38,7 @@ export class Refused extends Failure {
 }
 
 interface Argument {
-  /** In capitals: `SPACE`. */
+  /** In upper case: `SPACE`. */
   readonly name: string
   readonly optional?: true
   /** The last argument may be repeated. */
@@ -46,7 +46,7 @@ interface Argument {
 }
 
 export interface Option {
-  /** The placeholder for its value: `SPACE`, `TIME`. Without one, the option is a switch. */
+  /** Placeholder for the option's value: `SPACE`, `TIME`. An option without one is a boolean flag. */
   readonly takes?: string
   readonly many?: true
   readonly help: string
@@ -60,20 +60,20 @@ export type Cell = string | { readonly text: string; readonly tone: Tone }
 export interface Table {
   readonly columns: readonly string[]
   readonly rows: readonly (readonly Cell[])[]
-  /** Columns that a narrow terminal leaves out. */
+  /** Columns omitted on a narrow terminal. */
   readonly minor?: readonly string[] | undefined
   /** Printed if there are no rows. */
   readonly none: string
 }
 
-export interface Answer {
+export interface CommandResult {
   /** The output of `--json`. */
   readonly data: unknown
-  /** The output for people: lines, or a table. */
+  /** The human-readable output: text or a table. */
   readonly text: string | Table
-  /** A line below the output, for people. */
+  /** A line printed below the human-readable output. */
   readonly note?: string
-  /** False if the answer is no: exit code 1. */
+  /** False for a negative result: exit code 1. */
   readonly yes?: boolean
 }
 
@@ -87,24 +87,24 @@ export interface Call {
   has(option: string): boolean
   text(option: string): string | undefined
   texts(option: string): readonly string[]
-  /** A client of the node that the call is about. */
+  /** Returns a client for the selected node. */
   client(): Client
 }
 
 export interface Command {
-  /** As typed. A member of a group follows the group's name and a space: `peers forget`. */
+  /** The name as typed. A subcommand is preceded by its group and a space: `peers forget`. */
   readonly name: string
-  /** One line, in the imperative. */
+  /** One-line summary, in the imperative. */
   readonly says: string
-  /** More paragraphs for the help page. */
+  /** Additional paragraphs for the help page. */
   readonly more?: string
   readonly args?: readonly Argument[]
   readonly options?: Options
   readonly examples: readonly string[]
-  /** `true`: the command works on files and directories, and needs no node. A function: whether no node has to be found for this call. */
+  /** `true` if the command works on files and directories and needs no node. A function decides this per invocation. */
   readonly local?: true | ((call: Call) => boolean)
-  /** Undefined if the command printed its output itself. */
-  run(call: Call): Promise<Answer | undefined>
+  /** Runs the command. Returns undefined if it has already printed its output. */
+  run(call: Call): Promise<CommandResult | undefined>
 }
 
 export const commonOptions: Options = {
@@ -112,7 +112,7 @@ export const commonOptions: Options = {
   help: { help: 'Explain the command.' },
 }
 
-/** Options of every command that asks a node. */
+/** Options of every command that calls a node. */
 export const nodeOptions: Options = {
   node: { takes: 'URL', help: 'The node to ask (SKEIN_NODE; the one of this host).' },
   agent: {
@@ -124,7 +124,7 @@ export const nodeOptions: Options = {
 /** The option of every command that works on a data directory. */
 export const dirOption: Options = { dir: { takes: 'DIR', help: 'The data directory (SKEIN_DIR; ~/.skein).' } }
 
-/** The option of every command whose reason goes on record. */
+/** The option of every command that records a reason. */
 export const reasonOption: Options = { reason: { takes: 'TEXT', help: 'The reason, for the record.' } }
 
 export function optionsOf(command: Command): Options {
@@ -133,53 +133,56 @@ export function optionsOf(command: Command): Options {
 
 export function usageOf(command: Command): string {
   const args = (command.args ?? []).map(({ name, optional, many }) => {
-    const shown = many === true ? `${name}...` : name
-    return optional === true ? `[${shown}]` : shown
+    const label = many === true ? `${name}...` : name
+    return optional === true ? `[${label}]` : label
   })
   return ['skein', command.name, ...args].join(' ')
 }
 
-export function wholeNumber(text: string, what: string): number {
+export function parseIntegerArgument(text: string, name: string): number {
   if (!/^-?\d+$/.test(text) || !Number.isSafeInteger(Number(text))) {
-    throw new UsageError(`${what} is a whole number, not ${text}`)
+    throw new UsageError(`${name} is a whole number, not ${text}`)
   }
   return Number(text)
 }
 
-/** The whole number in an option. */
-export function numberOf(call: Call, option: string): number | undefined {
+/** Returns the integer value of an option, if it is set. */
+export function integerOption(call: Call, option: string): number | undefined {
   const text = call.text(option)
-  return text === undefined ? undefined : wholeNumber(text, `--${option}`)
+  return text === undefined ? undefined : parseIntegerArgument(text, `--${option}`)
 }
 
-/** The number that an option asks for. Unlimited by default. */
-export function countOf(call: Call, option: string, usual: number = Infinity): number {
+/** Returns the value of an option that must be a positive integer. Unlimited by default. */
+export function countOption(call: Call, option: string, defaultCount: number = Infinity): number {
   const text = call.text(option)
-  if (text === undefined) return usual
-  const count = wholeNumber(text, `--${option}`)
+  if (text === undefined) return defaultCount
+  const count = parseIntegerArgument(text, `--${option}`)
   if (count < 1) throw new UsageError(`--${option} is 1 or more, not ${text}`)
   return count
 }
 
 /**
- * Parses JSON, and takes anything else as text: `5` is a number, `five` and `"5"` are texts. Digits that a number cannot
- * represent exactly are also text.
+ * Parses JSON, and treats anything else as a string: `5` is a number, while `five` and `"5"` are strings. Digits that a
+ * number cannot represent exactly are also a string.
  */
 export function parseValue(text: string): Value {
   try {
-    return received(Buffer.from(text), JSON.stringify) as Value
+    return parseUntrustedJson(Buffer.from(text), JSON.stringify) as Value
   } catch (error) {
     if (error instanceof SkeinError) throw error
     return text
   }
 }
 
-/** One operation, or a list of them. The node checks them. */
+/** Parses one operation or a list of them. The node validates them. */
 export function parseOperations(text: string): readonly EntryOperation[] {
   return [parseValue(text)].flat() as EntryOperation[]
 }
 
-/** Turns `FIELD=VALUE` pairs into the fields of a record. `__proto__` stays an ordinary name, which the node refuses. */
+/**
+ * Converts `FIELD=VALUE` pairs to the fields of a record. `__proto__` is kept as an ordinary name, which the node
+ * rejects.
+ */
 export function fieldsOf(pairs: readonly string[]): Record<string, unknown> {
   const fields: Record<string, unknown> = {}
   for (const pair of pairs) {
@@ -191,20 +194,28 @@ export function fieldsOf(pairs: readonly string[]): Record<string, unknown> {
   return fields
 }
 
-/** The system's reason for a file error: `no space left on device` from `ENOSPC: no space left on device, write`. */
-function whyOf({ code, cause }: SkeinError): string {
-  const isOfFile = code === 'file_failed' || code === 'backup_invalid'
-  const why = isOfFile && cause instanceof Error ? /^E[A-Z]+: ([^,]+)/.exec(cause.message)?.[1] : undefined
-  return why === undefined ? '' : `: ${why}`
+/**
+ * Returns the operating system's reason for a file error: `no space left on device` from `ENOSPC: no space left on
+ * device, write`.
+ */
+function osReasonOf({ code, cause }: SkeinError): string {
+  const isFileError = code === 'file_failed' || code === 'backup_invalid'
+  const reason = isFileError && cause instanceof Error ? /^E[A-Z]+: ([^,]+)/.exec(cause.message)?.[1] : undefined
+  return reason === undefined ? '' : `: ${reason}`
 }
 
-/** An error as code, message and hint. Undefined for a bug. */
-export function sayable(error: unknown): { code: string; message: string; hint: string; exit: 1 | 3 } | undefined {
+/**
+ * Converts an expected error to its code, message, hint and exit code. Returns undefined for any other error, which
+ * indicates a bug.
+ */
+export function toErrorReport(
+  error: unknown,
+): { code: string; message: string; hint: string; exit: 1 | 3 } | undefined {
   if (error instanceof SkeinError) {
-    // Errors of the local directory as a whole mean that the node is out of reach.
+    // An error that affects the whole data directory counts as an unreachable node.
     const exit = error.code.startsWith('store_') || error.code === 'identity_damaged' ? 3 : 1
-    return { code: error.code, message: error.message + whyOf(error), hint: error.hint, exit }
+    return { code: error.code, message: error.message + osReasonOf(error), hint: error.hint, exit }
   }
   if (!(error instanceof Failure)) return undefined
-  return { code: error.code, message: error.message, hint: error.hint, exit: error instanceof OutOfReach ? 3 : 1 }
+  return { code: error.code, message: error.message, hint: error.hint, exit: error instanceof UnreachableError ? 3 : 1 }
 }

@@ -1,6 +1,6 @@
 /**
- * Readers for the values of settings: addresses, sizes, times, choices and lists. A reader takes text from a flag or
- * variable, or JSON from the file, and throws an error with a readable message if the value is invalid.
+ * Parsers for setting values: addresses, sizes, durations, choices and lists. A reader accepts a string from a flag or
+ * environment variable, or JSON from the configuration file, and throws a readable error if the value is invalid.
  */
 import { isIP } from 'node:net'
 import { isAbsolute } from 'node:path'
@@ -19,62 +19,65 @@ export interface ValueReader<T> {
   show(value: T): string
 }
 
-/** A reader of a text, `what` it must be. By default it is shown as it was read. */
-export function texts<T>(
+/**
+ * Creates a reader for a string value. `expected` describes valid input in error messages. By default the value is
+ * displayed as it was parsed.
+ */
+export function stringReader<T>(
   takes: string,
-  what: string,
-  read: (written: string) => T,
+  expected: string,
+  read: (input: string) => T,
   show: (value: T) => string = (value) => String(value ?? ''),
 ): ValueReader<T> {
-  return { takes, read: (value) => read(text(value, what)), show }
+  return { takes, read: (value) => read(requireString(value, expected)), show }
 }
 
-export interface ListenAt {
+export interface ListenAddress {
   readonly host: string
   readonly port: number
 }
 
-function text(value: unknown, what: string): string {
-  if (typeof value !== 'string') throw new TypeError(`it must be ${what}, not ${JSON.stringify(value)}`)
+function requireString(value: unknown, expected: string): string {
+  if (typeof value !== 'string') throw new TypeError(`it must be ${expected}, not ${JSON.stringify(value)}`)
   const trimmed = value.trim()
   if (/\p{Cc}/u.test(trimmed)) throw new TypeError('it holds a control character')
   return trimmed
 }
 
 export function plainText(takes: string, empty?: 'may be empty'): ValueReader<string> {
-  return texts(takes, 'a text', (read) => {
-    if (read === '' && empty === undefined) throw new TypeError('it is empty')
-    if (utf8Length(read) > limits.zoneBytes && empty !== undefined) {
+  return stringReader(takes, 'a text', (input) => {
+    if (input === '' && empty === undefined) throw new TypeError('it is empty')
+    if (utf8Length(input) > limits.zoneBytes && empty !== undefined) {
       throw new TypeError(`it is longer than ${limits.zoneBytes} bytes`)
     }
-    return read
+    return input
   })
 }
 
-export function valuesOf<T>(one: ValueReader<T>): ValueReader<readonly T[]> {
+export function listReader<T>(itemReader: ValueReader<T>): ValueReader<readonly T[]> {
   return {
-    takes: one.takes,
+    takes: itemReader.takes,
     many: true,
     read: (value) => {
-      const items: unknown[] = Array.isArray(value) ? value : text(value, 'a text or a list').split(',')
-      return items.filter((item) => typeof item !== 'string' || item.trim() !== '').map((item) => one.read(item))
+      const items: unknown[] = Array.isArray(value) ? value : requireString(value, 'a text or a list').split(',')
+      return items.filter((item) => typeof item !== 'string' || item.trim() !== '').map((item) => itemReader.read(item))
     },
-    show: (values) => values.map((value) => one.show(value)).join(','),
+    show: (values) => values.map((value) => itemReader.show(value)).join(','),
   }
 }
 
-export function choice<const T extends string>(words: readonly T[]): ValueReader<T> {
-  const read = (written: string): T => {
-    const found = words.find((word) => word === written)
-    if (found !== undefined) return found
-    throw new TypeError(`${written} is not one of ${words.join(', ')}.${didYouMean(written, words)}`)
+export function choice<const T extends string>(choices: readonly T[]): ValueReader<T> {
+  const read = (input: string): T => {
+    const match = choices.find((word) => word === input)
+    if (match !== undefined) return match
+    throw new TypeError(`${input} is not one of ${choices.join(', ')}.${didYouMean(input, choices)}`)
   }
-  return texts(words.join('|'), `one of ${words.join(', ')}`, read)
+  return stringReader(choices.join('|'), `one of ${choices.join(', ')}`, read)
 }
 
 type Units = readonly (readonly [name: string, factor: number])[]
 
-const sizes: Units = [
+const sizeUnits: Units = [
   ['B', 1],
   ['kB', 1e3],
   ['MB', 1e6],
@@ -85,7 +88,7 @@ const sizes: Units = [
   ['TiB', 2 ** 40],
 ]
 
-const times: Units = [
+const timeUnits: Units = [
   ['ms', 1],
   ['s', 1000],
   ['m', 60_000],
@@ -93,29 +96,32 @@ const times: Units = [
   ['d', 86_400_000],
 ]
 
-function amount(takes: string, example: string, units: Units): ValueReader<number> {
+function quantityReader(takes: string, example: string, units: Units): ValueReader<number> {
   return {
     takes,
     read: (value) => {
-      if (typeof value === 'number') return whole(value)
-      const written = text(value, `a number, or a text such as ${example}`)
-      const [, number, unit = ''] = /^(\d[\d_]*(?:\.\d+)?)\s*([a-z]*)$/i.exec(written) ?? []
-      if (number === undefined) throw new TypeError(`${written} is not a number, or a text such as ${example}`)
-      const found = unit === '' ? units[0] : units.find(([name]) => name.toLowerCase() === unit.toLowerCase())
-      if (found === undefined) {
+      if (typeof value === 'number') return requireNonNegativeInteger(value)
+      const input = requireString(value, `a number, or a text such as ${example}`)
+      const [, number, unit = ''] = /^(\d[\d_]*(?:\.\d+)?)\s*([a-z]*)$/i.exec(input) ?? []
+      if (number === undefined) throw new TypeError(`${input} is not a number, or a text such as ${example}`)
+      const matchedUnit = unit === '' ? units[0] : units.find(([name]) => name.toLowerCase() === unit.toLowerCase())
+      if (matchedUnit === undefined) {
         throw new TypeError(`${unit} is no unit; there are ${units.map(([name]) => name).join(', ')}`)
       }
-      return whole(Math.round(Number(number.replaceAll('_', '')) * found[1]))
+      return requireNonNegativeInteger(Math.round(Number(number.replaceAll('_', '')) * matchedUnit[1]))
     },
     show: (value) => {
-      const fitting = units.filter(([, factor]) => value >= factor && value % factor === 0)
-      const [name, factor] = fitting.reduce((most, one) => (one[1] > most[1] ? one : most), ['', 1] as const)
+      const exactUnits = units.filter(([, factor]) => value >= factor && value % factor === 0)
+      const [name, factor] = exactUnits.reduce((largest, unit) => (unit[1] > largest[1] ? unit : largest), [
+        '',
+        1,
+      ] as const)
       return `${value / factor}${name}`
     },
   }
 }
 
-function whole(value: number): number {
+function requireNonNegativeInteger(value: number): number {
   if (!Number.isSafeInteger(value) || value < 0) throw new TypeError(`${value} is not a whole number from 0`)
   return value
 }
@@ -124,142 +130,147 @@ function whole(value: number): number {
 export const countValue: ValueReader<number> = {
   takes: 'NUMBER',
   read: (value) => {
-    const read = typeof value === 'number' ? value : Number(text(value, 'a whole number from 1').replaceAll('_', ''))
-    if (!Number.isSafeInteger(read) || read < 1)
+    const count =
+      typeof value === 'number' ? value : Number(requireString(value, 'a whole number from 1').replaceAll('_', ''))
+    if (!Number.isSafeInteger(count) || count < 1)
       throw new TypeError(`${JSON.stringify(value)} is not a whole number from 1`)
-    return read
+    return count
   },
   show: String,
 }
 
-export const bytes: ValueReader<number> = amount('SIZE', '64MiB', sizes)
-export const duration: ValueReader<number> = amount('TIME', '24h', times)
+export const bytes: ValueReader<number> = quantityReader('SIZE', '64MiB', sizeUnits)
+export const duration: ValueReader<number> = quantityReader('TIME', '24h', timeUnits)
 
-function endpoint(written: string): ListenAt {
-  const [, bracketed, plainHost, port] = /^(?:\[([^\]]+)\]|([^:/\s]*)):(\d{1,5})$/.exec(written) ?? []
+function parseEndpoint(input: string): ListenAddress {
+  const [, bracketed, plainHost, port] = /^(?:\[([^\]]+)\]|([^:/\s]*)):(\d{1,5})$/.exec(input) ?? []
   const host = bracketed ?? plainHost
   if (host === undefined || port === undefined)
-    throw new TypeError(`${written} is not HOST:PORT, such as 127.0.0.1:7400 or [::1]:7400`)
+    throw new TypeError(`${input} is not HOST:PORT, such as 127.0.0.1:7400 or [::1]:7400`)
   if (Number(port) > 65_535) throw new TypeError(`${port} is no port: they end at 65535`)
   if (bracketed !== undefined && isIP(bracketed) !== 6) throw new TypeError(`${bracketed} is no IPv6 address`)
   if (!/^[\w.:%-]*$/.test(host)) throw new TypeError(`${host} is no host name`)
   return { host, port: Number(port) }
 }
 
-export function endpointText({ host, port }: ListenAt): string {
+export function endpointText({ host, port }: ListenAddress): string {
   return `${host.includes(':') ? `[${host}]` : host}:${port}`
 }
 
-export const listenText: ValueReader<ListenAt | undefined> = texts(
+export const listenText: ValueReader<ListenAddress | undefined> = stringReader(
   'HOST:PORT',
   'HOST:PORT or none',
-  (written) => {
-    if (written === 'none') return undefined
-    const read = endpoint(written.replace(/^(?:wss?|https?):\/\//, '').replace(/\/$/, ''))
-    return read.host === '' ? { ...read, host: '0.0.0.0' } : read
+  (input) => {
+    if (input === 'none') return undefined
+    const address = parseEndpoint(input.replace(/^(?:wss?|https?):\/\//, '').replace(/\/$/, ''))
+    return address.host === '' ? { ...address, host: '0.0.0.0' } : address
   },
   (value) => (value === undefined ? 'none' : endpointText(value)),
 )
 
 const schemes: readonly string[] = ['ws', 'wss']
 
-/** A node to contact first. With `dns:`, each address of the name belongs to such a node. */
-export const joinText: ValueReader<string> = texts('ADDRESS', 'an address', (written) => {
-  if (isMultiaddress(written)) return parseMultiaddress(written).text
-  const [, scheme = 'ws', dns, rest = ''] = /^(?:(\w+):\/\/|(dns:))?(.*?)\/?$/.exec(written) ?? []
+/** A seed node. With `dns:`, every address that the name resolves to is a seed. */
+export const joinText: ValueReader<string> = stringReader('ADDRESS', 'an address', (input) => {
+  if (isMultiaddress(input)) return parseMultiaddress(input).text
+  const [, scheme = 'ws', dns, rest = ''] = /^(?:(\w+):\/\/|(dns:))?(.*?)\/?$/.exec(input) ?? []
   if (!schemes.includes(scheme)) {
     throw new TypeError(`${scheme}:// is not spoken here: write ws://HOST:PORT, wss://HOST:PORT or dns:NAME:PORT`)
   }
-  const at = endpoint(rest)
-  if (at.host === '' || at.port === 0) throw new TypeError(`${written} names no host and port to dial`)
-  return `${dns ?? `${scheme}://`}${endpointText(at)}`
+  const address = parseEndpoint(rest)
+  if (address.host === '' || address.port === 0) throw new TypeError(`${input} names no host and port to dial`)
+  return `${dns ?? `${scheme}://`}${endpointText(address)}`
 })
 
 /** A host name as in the Host header, without the port. */
-export const hostText: ValueReader<string> = texts('NAME', 'a name', (written) => {
-  const name = written.replace(/^\[(.*)\]$/, '$1')
+export const hostText: ValueReader<string> = stringReader('NAME', 'a name', (input) => {
+  const name = input.replace(/^\[(.*)\]$/, '$1')
   if (isIP(name) === 6 || /^[^\s:/]+$/.test(name)) return name
-  throw new TypeError(`${written} is not a name alone, such as host-a`)
+  throw new TypeError(`${input} is not a name alone, such as host-a`)
 })
 
-/** An origin as browsers write it. Origins of browser extensions are not web URLs and are kept unchanged. */
-export const originText: ValueReader<string> = texts('ORIGIN', 'an origin', (written) => {
-  const url = /^[\w+.-]+:\/\//.test(written) && URL.canParse(written) ? new URL(written) : undefined
+/**
+ * A web origin, normalized as browsers send it. Origins of browser extensions are not web URLs and are kept unchanged.
+ */
+export const originText: ValueReader<string> = stringReader('ORIGIN', 'an origin', (input) => {
+  const url = /^[\w+.-]+:\/\//.test(input) && URL.canParse(input) ? new URL(input) : undefined
   if (url === undefined || !['', '/'].includes(url.pathname + url.search + url.hash)) {
-    throw new TypeError(`${written} is not like https://ops.example`)
+    throw new TypeError(`${input} is not like https://ops.example`)
   }
-  return url.origin === 'null' ? written : url.origin
+  return url.origin === 'null' ? input : url.origin
 })
 
-/** Such as `/ip4/0.0.0.0/tcp/7402`. */
-export const multiaddress: ValueReader<string> = texts('MULTIADDR', 'an address', (written) => {
-  if (!isMultiaddress(written)) throw new TypeError(`${written} is not like /ip4/127.0.0.1/tcp/7402`)
-  return parseMultiaddress(written).text
+/** A libp2p multiaddress, such as `/ip4/0.0.0.0/tcp/7402`. */
+export const multiaddress: ValueReader<string> = stringReader('MULTIADDR', 'an address', (input) => {
+  if (!isMultiaddress(input)) throw new TypeError(`${input} is not like /ip4/127.0.0.1/tcp/7402`)
+  return parseMultiaddress(input).text
 })
 
-/** An address without a scheme uses the protocol that the node listens with. */
-export const advertiseText: ValueReader<string | undefined> = texts('ADDRESS', 'an address', (written) => {
-  const read = joinText.read(written)
-  if (read.startsWith('dns:')) throw new TypeError('others dial one address, not a name with many')
-  return isMultiaddress(written) || written.includes('://') ? read : endpointText(endpoint(written.replace(/\/$/, '')))
+/** An address without a scheme uses the protocol on which the node listens. */
+export const advertiseText: ValueReader<string | undefined> = stringReader('ADDRESS', 'an address', (input) => {
+  const address = joinText.read(input)
+  if (address.startsWith('dns:')) throw new TypeError('others dial one address, not a name with many')
+  return isMultiaddress(input) || input.includes('://')
+    ? address
+    : endpointText(parseEndpoint(input.replace(/\/$/, '')))
 })
 
-/** Outside of Skein. */
-export type EndpointAt = Pick<WebhookOptions, 'url'> | CommandOptions
+/** An external endpoint: a webhook or a command. */
+export type ExternalEndpoint = Pick<WebhookOptions, 'url'> | CommandOptions
 
-function webhookOrCommand(written: string): EndpointAt {
-  const [, command] = /^command:(.*)$/s.exec(written) ?? []
+function parseExternalEndpoint(input: string): ExternalEndpoint {
+  const [, command] = /^command:(.*)$/s.exec(input) ?? []
   if (command !== undefined) {
     const words = command.trim().split(/\s+/)
     if (!isAbsolute(words[0] ?? '')) throw new TypeError('a command is an absolute path, and arguments')
     return { command: words }
   }
-  if (!/^https?:\/\//.test(written) || !URL.canParse(written)) {
+  if (!/^https?:\/\//.test(input) || !URL.canParse(input)) {
     throw new TypeError('it is neither https://… nor command:/path/of/a/program')
   }
-  return { url: written }
+  return { url: input }
 }
 
-/** Shows only the host of a webhook, because its full URL may be enough to call it. */
-function endpointShown(at: EndpointAt): string {
-  if ('command' in at) return `command:${at.command.join(' ')}`
-  const { origin, href } = new URL(at.url)
+/** Formats an endpoint. Only the origin of a webhook is shown, because the full URL may be a credential. */
+function formatExternalEndpoint(target: ExternalEndpoint): string {
+  if ('command' in target) return `command:${target.command.join(' ')}`
+  const { origin, href } = new URL(target.url)
   return href === `${origin}/` ? origin : `${origin}/…`
 }
 
-export const targetText: ValueReader<EndpointAt | 'log'> = texts(
+export const targetText: ValueReader<ExternalEndpoint | 'log'> = stringReader(
   'TARGET',
   'a target',
-  (written) => (written === 'log' ? written : webhookOrCommand(written)),
-  (at) => (at === 'log' ? at : endpointShown(at)),
+  (input) => (input === 'log' ? input : parseExternalEndpoint(input)),
+  (target) => (target === 'log' ? target : formatExternalEndpoint(target)),
 )
 
 export interface NamedEndpoint {
   readonly name: string
-  readonly at: EndpointAt
+  readonly at: ExternalEndpoint
 }
 
-export const namedEndpoint: ValueReader<NamedEndpoint> = texts(
+export const namedEndpoint: ValueReader<NamedEndpoint> = stringReader(
   'NAME=TARGET',
   'NAME=https://…',
-  (written) => {
-    const [, name = '', rest = ''] = /^([^=]+)=(.*)$/s.exec(written) ?? []
+  (input) => {
+    const [, name = '', rest = ''] = /^([^=]+)=(.*)$/s.exec(input) ?? []
     if (name.trim() === '') throw new TypeError('it is not NAME=https://… or NAME=command:/path')
-    return { name: name.trim(), at: webhookOrCommand(rest.trim()) }
+    return { name: name.trim(), at: parseExternalEndpoint(rest.trim()) }
   },
-  ({ name, at }) => `${name}=${endpointShown(at)}`,
+  ({ name, at }) => `${name}=${formatExternalEndpoint(at)}`,
 )
 
-export const urlText: ValueReader<string | undefined> = texts('URL', 'a URL', (url) => {
+export const urlText: ValueReader<string | undefined> = stringReader('URL', 'a URL', (url) => {
   if (/^https?:\/\//.test(url) && URL.canParse(url)) return url
   throw new TypeError('it does not begin with https:// or http://')
 })
 
-/** The key of a service. It has any form. */
+/** The API key of an external service, in any format. */
 export const serviceKeyText: ValueReader<string | undefined> = { ...plainText('KEY'), show: () => '(set)' }
 
-/** The key that signs webhooks. Shorter ones could be guessed. */
-export const signingSecret: ValueReader<string | undefined> = texts(
+/** The secret that signs webhooks. The minimum length prevents guessing. */
+export const signingSecret: ValueReader<string | undefined> = stringReader(
   'SECRET',
   'a text',
   (secret) => {
@@ -269,19 +280,22 @@ export const signingSecret: ValueReader<string | undefined> = texts(
   () => '(set)',
 )
 
-/** The host of an address to dial. */
+/** Returns the host of a dial address. */
 export function hostOf(address: string): string {
   if (isMultiaddress(address)) return parseMultiaddress(address).host
   return /^(?:dns:|\w+:\/\/)\[?(.*?)\]?:\d+$/.exec(address)?.[1] ?? ''
 }
 
-export const pattern: ValueReader<string> = texts('SPACE', 'a name', (read) => {
-  if (/\*./.test(read)) throw new TypeError(`${read}: a star stands at the end only`)
-  return read
+export const pattern: ValueReader<string> = stringReader('SPACE', 'a name', (input) => {
+  if (/\*./.test(input)) throw new TypeError(`${input}: a star stands at the end only`)
+  return input
 })
 
-/** A setting of earlier versions. It is refused, and the error says what to do instead. */
-export const former = (instead: string): ValueReader<undefined> => ({
+/**
+ * Creates a reader for a setting that has been removed. It rejects any value but `none`, with a message that names the
+ * replacement.
+ */
+export const removedSetting = (instead: string): ValueReader<undefined> => ({
   takes: 'none',
   read: (value) => {
     if (value !== 'none') throw new TypeError(instead)
@@ -294,7 +308,7 @@ export const levelsText: ValueReader<LogLevels> = {
   read: (value) => {
     let all: LogLevel = 'info'
     const parts: Partial<Record<LogPart, LogLevel>> = {}
-    for (const word of text(value, 'levels such as info,gossip=debug').split(',')) {
+    for (const word of requireString(value, 'levels such as info,gossip=debug').split(',')) {
       const [first = '', second] = word.trim().split('=')
       if (second === undefined) all = choice(logLevels).read(first)
       else parts[choice(logParts).read(first)] = choice(logLevels).read(second)

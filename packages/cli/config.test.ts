@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { variableOf, flagOf, keysIn, resolveConfig, settingNames, settings, showSetting } from './config.ts'
-import { holdsSpace } from '../../src/node/node-config.ts'
+import { matchesSpacePattern } from '../../src/node/node-config.ts'
 import { newFleetKey } from '../../src/node/security/fleet-key.ts'
 
 const key = newFleetKey()
@@ -318,7 +318,7 @@ test('the flag and the variable of a setting are derived from its name', () => {
 })
 
 test('the spaces that a node holds are chosen by name and by prefix', () => {
-  expect(holdsSpace(['*'], 'anything')).toBe(true)
-  expect(holdsSpace(['tasks', 'memory-*'], 'memory-7')).toBe(true)
-  expect(holdsSpace(['tasks', 'memory-*'], 'tasks-2')).toBe(false)
+  expect(matchesSpacePattern(['*'], 'anything')).toBe(true)
+  expect(matchesSpacePattern(['tasks', 'memory-*'], 'memory-7')).toBe(true)
+  expect(matchesSpacePattern(['tasks', 'memory-*'], 'tasks-2')).toBe(false)
 })

@@ -1,10 +1,10 @@
 /**
- * The settings of a node, in one table with one precedence: flag, environment variable, configuration file, default. Nothing
- * else is read anywhere. All mistakes are found before anything is opened, and reported together, each with its place and a
- * likely correction.
+ * The settings of a node, in one table with one order of precedence: flag, environment variable, configuration file,
+ * default. No other source is read. All errors are detected before anything is opened, and are reported together, each
+ * with its source and a likely correction.
  *
- * Other names follow from the name in the table: `keepMs` is `--keep-ms`, `SKEIN_KEEP_MS` and `"keepMs"` in the file.
- * docs/reference/config.md is generated from here.
+ * The other spellings are derived from the name in the table: `keepMs` is `--keep-ms`, `SKEIN_KEEP_MS`, and `"keepMs"`
+ * in the file. docs/reference/config.md is generated from this table.
  */
 import { isLoopback } from '../../src/base/loopback.ts'
 import { limits } from '../../src/base/limits.ts'
@@ -20,8 +20,8 @@ import {
   hostText,
   joinText,
   levelsText,
-  valuesOf,
-  former,
+  listReader,
+  removedSetting,
   listenText,
   multiaddress,
   namedEndpoint,
@@ -31,28 +31,32 @@ import {
   signingSecret,
   serviceKeyText,
   targetText,
-  texts,
+  stringReader,
   urlText,
 } from './config-values.ts'
-import type { ListenAt, ValueReader } from './config-values.ts'
+import type { ListenAddress, ValueReader } from './config-values.ts'
 import { hasPassword, placeOfArbiter } from '../../src/node/arbiter/place.ts'
 import type { OpenOptions } from '../../src/node/open/open.ts'
 import { isPrivateUrl } from '../../src/node/outgoing/address.ts'
 import { parseFleetKey } from '../../src/node/security/fleet-key.ts'
 import { placeOfBucket } from '../../src/transport/storage/place.ts'
 
-const bucketText: ValueReader<string | undefined> = texts('ADDRESS', 'a text', (at) => placeOfBucket(at).name)
+const bucketText: ValueReader<string | undefined> = stringReader(
+  'ADDRESS',
+  'a text',
+  (address) => placeOfBucket(address).name,
+)
 
 /** The address of an arbiter. Logs and status show it without the password. */
-const arbiterText: ValueReader<string> = texts(
+const arbiterText: ValueReader<string> = stringReader(
   'ADDRESS',
   'a text',
   (address) => placeOfArbiter(address) && address,
   (value) => (value === undefined ? '' : placeOfArbiter(value).name),
 )
 
-/** `parseFleetKey` reports a mistake without repeating the key. */
-const keyText: ValueReader<string> = texts(
+/** `parseFleetKey` reports errors without echoing the key. */
+const keyText: ValueReader<string> = stringReader(
   'KEY',
   'a text',
   (key) => parseFleetKey(key) && key,
@@ -63,7 +67,7 @@ export interface Setting<T> {
   readonly reader: ValueReader<T>
   /** The default, as a user would write it, if there is one. */
   readonly fallback?: string | readonly string[]
-  /** A secret is never shown. It has no flag, because everybody on the host can read command lines. */
+  /** A secret is never displayed. It has no flag, because command lines are visible to every user of the host. */
   readonly secret?: true
   readonly help: string
 }
@@ -95,12 +99,12 @@ export const settings = {
   },
   httpKey: { reader: plainText('FILE'), help: 'Private key of the certificate (PEM).' },
   httpNames: {
-    reader: valuesOf(hostText),
+    reader: listReader(hostText),
     fallback: [],
     help: 'Host names that HTTP requests may use, in addition to loopback names and the address it listens on.',
   },
   httpOrigins: {
-    reader: valuesOf(originText),
+    reader: listReader(originText),
     fallback: [],
     help: 'Web pages that may send requests, such as `https://ops.example`. All others are refused.',
   },
@@ -110,13 +114,13 @@ export const settings = {
     help: 'Requests that one token may send in a second, over HTTP and the stream. Beyond that it gets `rate_limited`.',
   },
   metrics: {
-    reader: former(
+    reader: removedSetting(
       'there is no port for metrics any more: Prometheus reads /metrics at --http, with the token that `skein key metrics FILE` prints',
     ),
     help: 'Gone since version 0.3: [Prometheus reads `/metrics` at the HTTP address](metrics.md#let-prometheus-read-them).',
   },
   join: {
-    reader: valuesOf(joinText),
+    reader: listReader(joinText),
     fallback: [],
     help: 'Nodes to contact first: `ws://host:7400`, `host:7400`, or `dns:name:7400` for all addresses of a name. Repeat the flag, or separate them with commas.',
   },
@@ -138,7 +142,7 @@ export const settings = {
     help: 'A file with the fleet key in its first line. Keys in further lines are accepted too. `skein key new` makes the file.',
   },
   oldFleetKeys: {
-    reader: valuesOf(keyText),
+    reader: listReader(keyText),
     fallback: [],
     secret: true,
     help: 'Further keys that are accepted while the fleet changes its key. It has no flag.',
@@ -164,7 +168,7 @@ export const settings = {
     help: 'The location of the node, such as a rack or a data centre. There are fewer links between zones, and their traffic is compressed.',
   },
   spaces: {
-    reader: valuesOf(pattern),
+    reader: listReader(pattern),
     fallback: ['*'],
     help: 'The spaces of other nodes that this one holds: names, or prefixes that end in `*`. It always holds its own.',
   },
@@ -204,7 +208,7 @@ export const settings = {
     help: 'The protocol of `listen`. Addresses that start with a slash always use libp2p.',
   },
   libp2pListen: {
-    reader: valuesOf(multiaddress),
+    reader: listReader(multiaddress),
     fallback: [],
     help: 'An additional address over libp2p: `/ip4/0.0.0.0/tcp/7402`, or through a relay `/ip4/…/tcp/…/p2p/…/p2p-circuit`.',
   },
@@ -219,17 +223,17 @@ export const settings = {
     help: 'Finds nodes of the fleet on the local network by mDNS.',
   },
   conflictTargets: {
-    reader: valuesOf(targetText),
+    reader: listReader(targetText),
     fallback: [],
     help: 'Where conflicts are reported: `https://…`, `command:/path/of/a/program` or `log`. The first target is told when a conflict is raised, each further one when it is overdue. Set the same on all nodes.',
   },
   conflictResolvers: {
-    reader: valuesOf(namedEndpoint),
+    reader: listReader(namedEndpoint),
     fallback: [],
     help: 'Services that propose decisions, by the names that policies use: `model=https://…`.',
   },
   conflictDetectors: {
-    reader: valuesOf(namedEndpoint),
+    reader: listReader(namedEndpoint),
     fallback: [],
     help: 'Services that judge whether two writes contradict each other, by the names that `meaning` rules use: `nli=https://…`.',
   },
@@ -251,7 +255,7 @@ export const settings = {
     help: 'The most tokens that this node spends on `conflictModel` in one UTC day.',
   },
   conflictActions: {
-    reader: valuesOf(namedEndpoint),
+    reader: listReader(namedEndpoint),
     fallback: [],
     help: 'Services that undo an effect, by the names that decisions use: `refund-back=https://…`.',
   },
@@ -270,7 +274,7 @@ export const settings = {
     help: 'Where people open the console, such as `https://skein.example/`. Notices of conflicts then link to it.',
   },
   customRules: {
-    reader: valuesOf(plainText('FILE')),
+    reader: listReader(plainText('FILE')),
     fallback: [],
     help: 'Modules that export `customRules`, the functions of custom rules. Set the same on all nodes.',
   },
@@ -308,7 +312,7 @@ export type ConfigValues = {
 
 export const settingNames: readonly SettingName[] = Object.keys(settings) as SettingName[]
 
-/** Such as `keep-ms`, without the dashes in front; undefined for a secret. */
+/** Returns the flag name without its leading dashes, such as `keep-ms`, or undefined for a secret. */
 export function flagOf(name: SettingName): string | undefined {
   return 'secret' in settings[name] ? undefined : name.replaceAll(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)
 }
@@ -317,15 +321,15 @@ export function variableOf(name: SettingName): string {
   return `SKEIN_${name.replaceAll(/[A-Z]/g, (letter) => `_${letter}`).toUpperCase()}`
 }
 
-/** Variables of the command line that are not settings of a node. */
+/** Environment variables of the CLI that are not node settings. */
 const otherVariables: readonly string[] = ['SKEIN_CONFIG', 'SKEIN_NODE', 'SKEIN_TOKEN', 'SKEIN_AGENT']
-/** Variables that Kubernetes sets in every container near a service called `skein` or `skein-…`. */
-const fromKubernetes = /_(SERVICE_HOST|SERVICE_PORT\w*|PORT(_\d+_\w+)?)$|^SKEIN_PORT$/
+/** Variables that Kubernetes injects into containers if a service is named `skein` or `skein-…`. */
+const kubernetesVariables = /_(SERVICE_HOST|SERVICE_PORT\w*|PORT(_\d+_\w+)?)$|^SKEIN_PORT$/
 
-/** Where a value comes from, in words. */
+/** A human-readable description of where a value came from. */
 type Source = string
 
-export interface Mistake {
+export interface ConfigProblem {
   readonly setting: SettingName | undefined
   readonly source: Source
   readonly what: string
@@ -337,27 +341,27 @@ interface KeyFile {
 }
 
 interface ConfigSources {
-  /** By the name of the setting, with several values for a repeated flag. */
+  /** Keyed by setting name. A repeated flag has several values. */
   readonly flags?: Readonly<Partial<Record<SettingName, readonly string[]>>>
   readonly environment?: Readonly<Record<string, string | undefined>>
   readonly file?: { readonly path: string; readonly text: string }
-  /** Reads `fleetKeyFile`, or throws the reason why it cannot be read. */
+  /** Reads `fleetKeyFile`. Throws if it is unreadable. */
   readonly readKeyFile?: (path: string) => KeyFile
 }
 
-export interface Resolved {
+export interface ResolvedConfig {
   readonly config: ConfigValues
   readonly sources: Readonly<Record<SettingName, Source>>
-  /** Any of these keeps the node from starting. */
-  readonly mistakes: readonly Mistake[]
-  /** The node starts, but the operator should know. */
-  readonly warnings: readonly Mistake[]
+  /** Errors that prevent the node from starting. */
+  readonly mistakes: readonly ConfigProblem[]
+  /** Problems that the operator should know of, but that do not prevent startup. */
+  readonly warnings: readonly ConfigProblem[]
 }
 
-export function resolveConfig({ flags = {}, environment = {}, file, readKeyFile }: ConfigSources): Resolved {
-  const mistakes: Mistake[] = []
-  const warnings: Mistake[] = []
-  const inFile = file === undefined ? {} : fileSettings(file, mistakes)
+export function resolveConfig({ flags = {}, environment = {}, file, readKeyFile }: ConfigSources): ResolvedConfig {
+  const mistakes: ConfigProblem[] = []
+  const warnings: ConfigProblem[] = []
+  const fileValues = file === undefined ? {} : parseConfigFile(file, mistakes)
   const values: Record<string, unknown> = {}
   const sources: Record<string, Source> = {}
   for (const name of settingNames) {
@@ -373,25 +377,25 @@ export function resolveConfig({ flags = {}, environment = {}, file, readKeyFile 
     }
     const [flag, variable] = [flags[name], variableOf(name)]
     if (flag !== undefined) read(`--${flagOf(name) ?? name}`, flag.join(','))
-    // Many tools set an empty variable to say that there is no value.
+    // Many tools set a variable to the empty string to mean that it is unset.
     else if (environment[variable] !== undefined && environment[variable] !== '') read(variable, environment[variable])
-    else if (Object.hasOwn(inFile, name)) read(`${file?.path ?? ''}: ${name}`, inFile[name])
+    else if (Object.hasOwn(fileValues, name)) read(`${file?.path ?? ''}: ${name}`, fileValues[name])
     else {
       sources[name] = 'default'
-      // Without a value, a list is empty and not undefined.
+      // A list setting defaults to an empty list, not to undefined.
       values[name] = fallback === undefined ? undefined : reader.read(fallback)
     }
   }
   for (const name of Object.keys(environment)) {
-    if (!name.startsWith('SKEIN_') || otherVariables.includes(name) || fromKubernetes.test(name)) continue
-    const known = settingNames.map(variableOf)
-    if (known.includes(name)) continue
-    const what = `no setting is called ${name}.${didYouMean(name, known)}`
+    if (!name.startsWith('SKEIN_') || otherVariables.includes(name) || kubernetesVariables.test(name)) continue
+    const settingVariables = settingNames.map(variableOf)
+    if (settingVariables.includes(name)) continue
+    const what = `no setting is called ${name}.${didYouMean(name, settingVariables)}`
     warnings.push({ setting: undefined, source: name, what })
   }
   const config = values as unknown as ConfigValues
   const withKeys = readKeyFile === undefined ? config : keysFromFile(config, sources, readKeyFile, mistakes, warnings)
-  checkTogether(withKeys, sources, mistakes, warnings)
+  checkCombinations(withKeys, sources, mistakes, warnings)
   return { config: withKeys, sources: sources as Record<SettingName, Source>, mistakes, warnings }
 }
 
@@ -399,22 +403,22 @@ function keysFromFile(
   config: ConfigValues,
   sources: Record<string, Source>,
   readKeyFile: (path: string) => KeyFile,
-  mistakes: Mistake[],
-  warnings: Mistake[],
+  mistakes: ConfigProblem[],
+  warnings: ConfigProblem[],
 ): ConfigValues {
   const { fleetKeyFile } = config
   if (fleetKeyFile === undefined) return config
   const source = sources['fleetKeyFile'] ?? ''
-  const mistake = (what: string): ConfigValues => {
+  const fail = (what: string): ConfigValues => {
     mistakes.push({ setting: 'fleetKeyFile', source, what })
     return config
   }
   if (config.fleetKey !== undefined)
-    return mistake(`there is a fleet key already, from ${sources['fleetKey'] ?? ''}: keep one`)
+    return fail(`there is a fleet key already, from ${sources['fleetKey'] ?? ''}: keep one`)
   try {
     const { text, isPrivate } = readKeyFile(fleetKeyFile)
     const [fleetKey, ...more] = keysIn(text)
-    if (fleetKey === undefined) return mistake(`${fleetKeyFile} holds no key; \`skein key new\` makes one`)
+    if (fleetKey === undefined) return fail(`${fleetKeyFile} holds no key; \`skein key new\` makes one`)
     if (!isPrivate) {
       const what = `others on this host can read ${fleetKeyFile}: chmod 600 it`
       warnings.push({ setting: 'fleetKeyFile', source, what })
@@ -422,151 +426,164 @@ function keysFromFile(
     sources['fleetKey'] = fleetKeyFile
     return { ...config, fleetKey, oldFleetKeys: [...config.oldFleetKeys, ...more] }
   } catch (error) {
-    return mistake((error as Error).message)
+    return fail((error as Error).message)
   }
 }
 
-/** The keys of a key file, one per line. The first key is in use. Lines that begin with # are comments. */
+/** Parses a key file: one key per line, of which the first is active. Lines that begin with # are comments. */
 export function keysIn(text: string): string[] {
   const lines = text.split('\n').map((line) => line.trim())
   return lines.filter((line) => line !== '' && !line.startsWith('#')).map((line) => keyText.read(line))
 }
 
-/** Checks settings that are valid alone, but wrong or unsafe together. */
-function checkTogether(
+/** Checks for settings that are valid individually, but invalid or unsafe in combination. */
+function checkCombinations(
   config: ConfigValues,
   sources: Readonly<Record<string, Source>>,
-  mistakes: Mistake[],
-  warnings: Mistake[],
+  mistakes: ConfigProblem[],
+  warnings: ConfigProblem[],
 ): void {
-  const at = (setting: SettingName, what: string): Mistake => ({ setting, source: sources[setting] ?? '', what })
+  const problemAt = (setting: SettingName, what: string): ConfigProblem => ({
+    setting,
+    source: sources[setting] ?? '',
+    what,
+  })
   const { listen, http, advertise, fleetKey, oldFleetKeys, join } = config
   const hasKey = fleetKey !== undefined || config.fleetKeyFile !== undefined
   if (listen !== undefined && !isLoopback(listen.host) && !hasKey) {
     const what = `${listen.host} can be reached from other hosts, and without a fleet key everybody there could join and write. Make one with \`skein key new\` and give it as --fleet-key-file, or listen on 127.0.0.1`
-    mistakes.push(at('listen', what))
+    mistakes.push(problemAt('listen', what))
   }
-  const reached = config.libp2pListen.find((address) => !isLoopback(hostOf(address)))
-  if (reached !== undefined && !hasKey) {
-    mistakes.push(at('libp2pListen', `${reached} can be reached from other hosts: that needs a fleet key`))
+  const exposed = config.libp2pListen.find((address) => !isLoopback(hostOf(address)))
+  if (exposed !== undefined && !hasKey) {
+    mistakes.push(problemAt('libp2pListen', `${exposed} can be reached from other hosts: that needs a fleet key`))
   }
   if (config.libp2pDiscover === 'on' && !hasKey) {
-    mistakes.push(at('libp2pDiscover', 'others on the local network would find this node: that needs a fleet key'))
+    mistakes.push(
+      problemAt('libp2pDiscover', 'others on the local network would find this node: that needs a fleet key'),
+    )
   }
   if (http !== undefined && !isLoopback(http.host) && config.httpCert === undefined) {
     const what = `${http.host} can be reached from other hosts, and tokens travel in the clear: give it a certificate with --http-cert and --http-key, or put a proxy before it that speaks TLS`
-    warnings.push(at('http', what))
+    warnings.push(problemAt('http', what))
   }
   if (oldFleetKeys.length > 0 && !hasKey)
-    mistakes.push(at('oldFleetKeys', 'there are old keys, but none in use: set the fleet key'))
+    mistakes.push(problemAt('oldFleetKeys', 'there are old keys, but none in use: set the fleet key'))
   for (const [cert, key] of [
     ['tlsCert', 'tlsKey'],
     ['httpCert', 'httpKey'],
   ] as const) {
     if ((config[cert] === undefined) === (config[key] === undefined)) continue
-    const [there, missing] = config[cert] === undefined ? [key, cert] : [cert, key]
-    mistakes.push(at(there, `it needs --${flagOf(missing) ?? ''} beside it`))
+    const [present, missing] = config[cert] === undefined ? [key, cert] : [cert, key]
+    mistakes.push(problemAt(present, `it needs --${flagOf(missing) ?? ''} beside it`))
   }
   if (config.tlsMutual === 'on' && config.tlsCert === undefined) {
-    mistakes.push(at('tlsMutual', 'certificates are shown over TLS: that needs --tls-cert and --tls-key'))
+    mistakes.push(problemAt('tlsMutual', 'certificates are shown over TLS: that needs --tls-cert and --tls-key'))
   } else if (config.tlsMutual === 'on' && config.tlsCa === undefined) {
     const what = 'a certificate of any authority that the system trusts is enough to reach the check of the fleet key'
-    warnings.push(at('tlsMutual', `${what}: set --tls-ca`))
+    warnings.push(problemAt('tlsMutual', `${what}: set --tls-ca`))
   }
-  const taken = new Map<string, SettingName>()
-  for (const [name, endpoint] of Object.entries({ listen, http }) as [SettingName, ListenAt | undefined][]) {
+  const boundEndpoints = new Map<string, SettingName>()
+  for (const [name, endpoint] of Object.entries({ listen, http }) as [SettingName, ListenAddress | undefined][]) {
     if (endpoint === undefined || endpoint.port === 0) continue
     const text = endpointText(endpoint)
-    const other = taken.get(text)
-    if (other === undefined) taken.set(text, name)
-    else mistakes.push(at(name, `--${other} is ${text} already: take another port`))
+    const other = boundEndpoints.get(text)
+    if (other === undefined) boundEndpoints.set(text, name)
+    else mistakes.push(problemAt(name, `--${other} is ${text} already: take another port`))
   }
-  if (advertise === undefined && listen !== undefined && isEverywhere(listen.host)) {
+  if (advertise === undefined && listen !== undefined && isWildcardHost(listen.host)) {
     const what = `it listens on all addresses and cannot tell which of them others reach: set --advertise, or nobody dials it`
-    warnings.push(at('listen', what))
+    warnings.push(problemAt('listen', what))
   }
-  const usual = config.transport
-  const kind = advertise?.startsWith('/') === true ? 'libp2p' : advertise?.includes('://') === true ? 'ws' : usual
-  const hears = (kind === usual && listen !== undefined) || (kind === 'libp2p' && config.libp2pListen.length > 0)
-  if (advertise !== undefined && !hears) {
-    warnings.push(at('advertise', `this node does not listen over ${kind}: nobody reaches it there`))
+  const defaultTransport = config.transport
+  const kind =
+    advertise?.startsWith('/') === true ? 'libp2p' : advertise?.includes('://') === true ? 'ws' : defaultTransport
+  const isListening =
+    (kind === defaultTransport && listen !== undefined) || (kind === 'libp2p' && config.libp2pListen.length > 0)
+  if (advertise !== undefined && !isListening) {
+    warnings.push(problemAt('advertise', `this node does not listen over ${kind}: nobody reaches it there`))
   }
-  const own = listen === undefined ? undefined : `ws://${endpointText(listen)}`
-  if (own !== undefined && join.includes(own)) {
-    warnings.push(at('join', `${own} is this node itself`))
+  const ownAddress = listen === undefined ? undefined : `ws://${endpointText(listen)}`
+  if (ownAddress !== undefined && join.includes(ownAddress)) {
+    warnings.push(problemAt('join', `${ownAddress} is this node itself`))
   }
-  if (!hasKey && join.some((one) => !isLoopback(hostOf(one)))) {
-    warnings.push(at('join', 'there is no fleet key: without one this node dials nobody beyond this host'))
+  if (!hasKey && join.some((seed) => !isLoopback(hostOf(seed)))) {
+    warnings.push(problemAt('join', 'there is no fleet key: without one this node dials nobody beyond this host'))
   }
   const webhooks = [
     ...config.conflictTargets.map((endpoint) => ['conflictTargets', endpoint] as const),
     ...config.conflictResolvers.map(({ at: endpoint }) => ['conflictResolvers', endpoint] as const),
     ...config.conflictDetectors.map(({ at: endpoint }) => ['conflictDetectors', endpoint] as const),
     ...config.conflictActions.map(({ at: endpoint }) => ['conflictActions', endpoint] as const),
-  ].flatMap(([name, at]) => (at !== 'log' && 'url' in at ? [{ name, url: at.url }] : []))
+  ].flatMap(([name, endpoint]) => (endpoint !== 'log' && 'url' in endpoint ? [{ name, url: endpoint.url }] : []))
   for (const { name, url } of webhooks) {
     if (config.conflictPrivate === 'on' || !isPrivateUrl(url)) continue
     const what = `${new URL(url).host} is on this host or in its own network, where no webhook is called: set --conflict-private on to allow it`
-    mistakes.push(at(name, what))
+    mistakes.push(problemAt(name, what))
   }
   if (webhooks.length > 0 && config.conflictSecret === undefined) {
-    warnings.push(at('conflictTargets', 'webhooks are not signed: set conflictSecret, or they cannot tell who asks'))
+    warnings.push(
+      problemAt('conflictTargets', 'webhooks are not signed: set conflictSecret, or they cannot tell who asks'),
+    )
   }
   const modelSettings = ['conflictModel', 'conflictModelUrl', 'conflictModelTokens'] as const
   const modelSetting = [...modelSettings, 'conflictModelKey' as const].find((name) => config[name] !== undefined)
   const unset = modelSettings.filter((name) => config[name] === undefined)
   if (modelSetting !== undefined && unset.length > 0) {
-    mistakes.push(at(modelSetting, `${unset.join(' and ')} must be set as well`))
+    mistakes.push(problemAt(modelSetting, `${unset.join(' and ')} must be set as well`))
   }
   for (const setting of ['conflictResolvers', 'conflictDetectors'] as const) {
     if (config.conflictModel === undefined || !config[setting].some(({ name }) => name === 'chat')) continue
-    mistakes.push(at(setting, 'the name must not be chat, which conflictModel takes'))
+    mistakes.push(problemAt(setting, 'the name must not be chat, which conflictModel takes'))
   }
   if (config.conflictModelUrl?.startsWith('http:') === true && !isPrivateUrl(config.conflictModelUrl)) {
-    warnings.push(at('conflictModelUrl', 'values and the key travel in the clear: use https://'))
+    warnings.push(problemAt('conflictModelUrl', 'values and the key travel in the clear: use https://'))
   }
   const { embeddingsModel, embeddingsUrl, embeddingsKey } = config
   if (embeddingsUrl !== undefined && embeddingsModel === undefined) {
-    mistakes.push(at('embeddingsUrl', 'it needs --embeddings-model beside it'))
+    mistakes.push(problemAt('embeddingsUrl', 'it needs --embeddings-model beside it'))
   }
   if (embeddingsKey !== undefined && embeddingsUrl === undefined) {
-    mistakes.push(at('embeddingsKey', 'it needs --embeddings-url beside it'))
+    mistakes.push(problemAt('embeddingsKey', 'it needs --embeddings-url beside it'))
   }
   if (embeddingsUrl?.startsWith('http:') === true && !isPrivateUrl(embeddingsUrl)) {
-    warnings.push(at('embeddingsUrl', 'memories travel in the clear: use https://'))
+    warnings.push(problemAt('embeddingsUrl', 'memories travel in the clear: use https://'))
   }
   if (config.arbiter !== undefined && hasPassword(config.arbiter) && sources['arbiter']?.startsWith('--') === true) {
     const what =
       'everybody on this host can read command lines: leave the password out, and use PGPASSWORD or arbiterKeyFile'
-    mistakes.push(at('arbiter', what))
+    mistakes.push(problemAt('arbiter', what))
   }
   if (config.durability === 'memory') {
-    warnings.push(at('durability', 'a write counts as durable before any disk has it: a crash may lose it'))
+    warnings.push(problemAt('durability', 'a write counts as durable before any disk has it: a crash may lose it'))
   }
 }
 
-function isEverywhere(host: string): boolean {
+function isWildcardHost(host: string): boolean {
   return host === '0.0.0.0' || host === '::'
 }
 
-/** The settings of a configuration file, which is JSON with `//` and block comments. */
-function fileSettings({ path, text }: { path: string; text: string }, mistakes: Mistake[]): Record<string, unknown> {
-  const mistake = (what: string): Record<string, unknown> => {
+/** Parses the configuration file, which is JSON with `//` and block comments. */
+function parseConfigFile(
+  { path, text }: { path: string; text: string },
+  mistakes: ConfigProblem[],
+): Record<string, unknown> {
+  const fail = (what: string): Record<string, unknown> => {
     mistakes.push({ setting: undefined, source: path, what })
     return {}
   }
   let parsed: unknown
   try {
-    parsed = JSON.parse(withoutRemarks(text))
+    parsed = JSON.parse(stripComments(text))
   } catch (error) {
-    return mistake(`it is not JSON: ${whereInJson((error as Error).message, text)}`)
+    return fail(`it is not JSON: ${withLineAndColumn((error as Error).message, text)}`)
   }
-  if (typeof parsed !== 'object' || parsed === null || Array.isArray(parsed)) return mistake('it must hold one object')
-  const known: Record<string, unknown> = {}
+  if (typeof parsed !== 'object' || parsed === null || Array.isArray(parsed)) return fail('it must hold one object')
+  const values: Record<string, unknown> = {}
   for (const [key, value] of Object.entries(parsed)) {
     // Editors use this key to find the schema of the file.
     if (key === '$schema') continue
-    if (Object.hasOwn(settings, key)) known[key] = value
+    if (Object.hasOwn(settings, key)) values[key] = value
     else
       mistakes.push({
         setting: undefined,
@@ -574,26 +591,26 @@ function fileSettings({ path, text }: { path: string; text: string }, mistakes: 
         what: `no setting is called ${key}.${didYouMean(key, settingNames)}`,
       })
   }
-  return known
+  return values
 }
 
 /** Replaces comments by spaces, so that positions in the text do not change. */
-function withoutRemarks(text: string): string {
+function stripComments(text: string): string {
   return text.replaceAll(/"(?:[^"\\\n]|\\.)*"|\/\/[^\n]*|\/\*[\s\S]*?\*\//g, (part) =>
     part.startsWith('"') ? part : part.replaceAll(/[^\n]/g, ' '),
   )
 }
 
 /** Replaces V8's `at position 17` by line and column. */
-function whereInJson(message: string, text: string): string {
+function withLineAndColumn(message: string, text: string): string {
   const [, position] = /at position (\d+)/.exec(message) ?? []
-  const plainly = message.replace(/ in JSON at position \d+.*$| \(line \d+ column \d+\)$/s, '')
-  if (position === undefined) return plainly
+  const bareMessage = message.replace(/ in JSON at position \d+.*$| \(line \d+ column \d+\)$/s, '')
+  if (position === undefined) return bareMessage
   const before = text.slice(0, Number(position)).split('\n')
-  return `${plainly}, line ${before.length}, column ${(before.at(-1) ?? '').length + 1}`
+  return `${bareMessage}, line ${before.length}, column ${(before.at(-1) ?? '').length + 1}`
 }
 
-/** A value as a user would write it. Secrets are only shown as set. */
+/** Formats a value as a user would write it. A secret is shown only as `(set)`. */
 export function showSetting(name: SettingName, config: ConfigValues): string {
   const value = config[name]
   if ('secret' in settings[name]) {
@@ -603,7 +620,7 @@ export function showSetting(name: SettingName, config: ConfigValues): string {
   return (settings[name] as Setting<unknown>).reader.show(value)
 }
 
-/** The embedding model of the node. Undefined if none is set. */
+/** Returns the node's embedding options; empty if no model is configured. */
 export function embeddingsOf({
   embeddingsModel,
   embeddingsUrl,

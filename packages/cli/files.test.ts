@@ -1,7 +1,7 @@
 import { chmod, chown, writeFile } from 'node:fs/promises'
 import { expect, test } from 'vitest'
 import { temporary } from '../../test/support/service/http/server.test-kit.ts'
-import { isSecret } from './files.ts'
+import { hasSecretPermissions } from './files.ts'
 
 test.skipIf(process.getuid?.() !== 0)('a key file that only its group can read counts as private', async () => {
   await using folder = await temporary()
@@ -9,7 +9,7 @@ test.skipIf(process.getuid?.() !== 0)('a key file that only its group can read c
   await writeFile(file, 'skf1_')
   const secret = async (mode: number): Promise<boolean> => {
     await chmod(file, mode)
-    return isSecret(file)
+    return hasSecretPermissions(file)
   }
   expect([await secret(0o600), await secret(0o640), await secret(0o604)]).toEqual([true, false, false])
   await chown(file, 10_001, 0)

@@ -1,14 +1,14 @@
-/** Files that settings or arguments refer to. */
+/** Helpers for reading the files that settings and arguments refer to. */
 import { readFileSync, statSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { text } from 'node:stream/consumers'
 import { limits } from '../../src/base/limits.ts'
 import { UsageError } from './command.ts'
 
-export function readTextFile(path: string, mostBytes: number = limits.configBytes): string {
+export function readTextFile(path: string, maxBytes: number = limits.configBytes): string {
   try {
     const { size } = statSync(path)
-    if (size > mostBytes) throw new UsageError(`${path} has more than ${mostBytes} bytes`)
+    if (size > maxBytes) throw new UsageError(`${path} has more than ${maxBytes} bytes`)
     return readFileSync(path, 'utf8')
   } catch (error) {
     if (error instanceof UsageError) throw error
@@ -16,7 +16,7 @@ export function readTextFile(path: string, mostBytes: number = limits.configByte
   }
 }
 
-/** Standard input by default, or for `-`. */
+/** Reads a file, or standard input if the path is omitted or `-`. */
 export async function inputText(path: string = '-'): Promise<string> {
   if (path === '-') return text(process.stdin)
   return readFile(path, 'utf8').catch(() => {
@@ -24,13 +24,18 @@ export async function inputText(path: string = '-'): Promise<string> {
   })
 }
 
-/** A secret file of another user may be readable by our group, as with files that are mounted into a container. */
-export function isSecret(path: string): boolean {
+/**
+ * Reports whether a file's permissions are strict enough for a secret. A file owned by another user may be
+ * group-readable, as is common for files mounted into a container.
+ */
+export function hasSecretPermissions(path: string): boolean {
   const isOwn = statSync(path, { throwIfNoEntry: false })?.uid === process.getuid?.()
-  return !isOpenTo(isOwn ? 0o077 : 0o007, path)
+  return !hasModeBits(isOwn ? 0o077 : 0o007, path)
 }
 
-/** Do other users have any of these permissions on a file? Always false on Windows, which has no such bits. */
-export function isOpenTo(bits: number, path: string): boolean {
+/**
+ * Reports whether the file's mode has any of these permission bits. Always false on Windows, which has no such bits.
+ */
+export function hasModeBits(bits: number, path: string): boolean {
   return process.platform !== 'win32' && ((statSync(path, { throwIfNoEntry: false })?.mode ?? 0) & bits) !== 0
 }

@@ -1,4 +1,4 @@
-/** The facts of a git repository: its name, which is the same on all machines, and the worktree of a file. */
+/** Queries a git repository: its name, which is the same on all machines, and the worktree that contains a file. */
 import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
@@ -6,9 +6,9 @@ import { promisify } from 'node:util'
 
 const run = promisify(execFile)
 
-/** The output of a command that only reads. Empty if it fails. */
+/** Runs a read-only git command and returns its output, or an empty string if it fails. */
 export async function git(dir: string, ...args: readonly string[]): Promise<string> {
-  // Without it, `git status` writes the index, and another git process would find it locked.
+  // Otherwise `git status` refreshes the index, and a concurrent git process could find it locked.
   const env = { ...process.env, GIT_OPTIONAL_LOCKS: '0' }
   return run('git', ['-C', dir, ...args], { env, timeout: 5_000, windowsHide: true }).then(
     ({ stdout }) => stdout.trimEnd(),
@@ -17,22 +17,26 @@ export async function git(dir: string, ...args: readonly string[]): Promise<stri
 }
 
 /**
- * The name of the repository at an address, without protocol, user and port: `git@github.com:Acme/shop.git`,
+ * Normalizes a remote URL to a repository name without protocol, user or port: `git@github.com:Acme/shop.git`,
  * `ssh://git@github.com:22/acme/shop` and `https://token@github.com/acme/shop/` are all `github.com/acme/shop`.
  */
 export function nameOfRemote(address: string): string {
-  const place = address.trim().replace(/^[a-z][a-z+]*:\/\//i, '')
-  const [, , host = '', path = ''] = /^([^@/]*@)?([^:/]*)(?::\d+(?=\/)|:)?(.*)$/.exec(place) ?? []
+  const location = address.trim().replace(/^[a-z][a-z+]*:\/\//i, '')
+  const [, , host = '', path = ''] = /^([^@/]*@)?([^:/]*)(?::\d+(?=\/)|:)?(.*)$/.exec(location) ?? []
   const name = `${host}/${path.replace(/^\/+/, '')}`.replace(/\/+$/, '').replace(/\.git$/, '')
   return name.replace(/^\//, '').toLowerCase()
 }
 
-/** The space of a repository, by its remote, or by its first commit. Undefined outside of one. */
+/**
+ * Derives a repository's space name from its remote, or else from its root commit. Returns undefined outside a
+ * repository.
+ */
 export async function spaceOfRepository(dir: string): Promise<string | undefined> {
   const [first] = (await git(dir, 'remote')).split('\n')
   const remote =
     (await git(dir, 'remote', 'get-url', 'origin')) || (first && (await git(dir, 'remote', 'get-url', first)))
-  // Two clones may reach different repositories by the same relative path. All worktrees of a clone have one remote.
+  // Resolve a relative remote, since the same path may name different repositories in different clones. Resolve it
+  // against the common directory, so that all worktrees of a clone agree.
   const name = remote
     ? nameOfRemote(
         /^[^/]*:/.test(remote) ? remote : resolve(dir, await git(dir, 'rev-parse', '--git-common-dir'), '..', remote),
@@ -41,7 +45,7 @@ export async function spaceOfRepository(dir: string): Promise<string | undefined
   return name ? `repo/${name}` : undefined
 }
 
-/** The worktree of a file or folder, which need not exist yet. A submodule has its own. */
+/** Returns the root of the worktree that contains a path, which need not exist yet. A submodule is its own worktree. */
 export function worktreeOf(path: string): string | undefined {
   for (let dir = path; ; dir = dirname(dir)) {
     if (existsSync(join(dir, '.git'))) return dir

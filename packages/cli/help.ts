@@ -1,45 +1,63 @@
-/** Help for one command and for all. It is generated from the command table, so the two always agree. */
+/** Help pages, generated from the command table so that the two cannot diverge. */
 import { sentence } from '../../src/base/readable.ts'
 import { commonOptions, nodeOptions, optionsOf, usageOf, type Command, type Options } from './command.ts'
 
-/** The widest column of names. Longer names get a line of their own. */
+/** Width of the name column. A longer name gets a line of its own. */
 const nameColumn = 26
-const mostColumns = 100
+const maxColumns = 100
 
-/** `program`: how the user called this command, so that examples can be copied as printed. `below`: commands that begin with its name. */
+/**
+ * Renders the help page of a command. `program` is how the user invoked the CLI, so that examples can be copied as
+ * printed.
+ */
 export function helpFor(
   command: Command,
   columns: number,
   program: string = 'skein',
-  below: readonly Command[] = [],
+  subcommands: readonly Command[] = [],
 ): string {
-  const width = Math.min(columns, mostColumns)
+  const width = Math.min(columns, maxColumns)
   const options = optionLines(optionsOf(command), width)
   return [
     usageOf(command),
     '',
-    ...wrapped(sentence(command.says), width),
-    ...(command.more === undefined ? [] : ['', ...wrapped(command.more, width)]),
+    ...wrapText(sentence(command.says), width),
+    ...(command.more === undefined ? [] : ['', ...wrapText(command.more, width)]),
     ...(options.length === 0 ? [] : ['', 'Options:', ...options]),
-    ...(below.length === 0 ? [] : ['', 'See also:', ...below.flatMap((one) => commandLines(one, width))]),
+    ...(subcommands.length === 0
+      ? []
+      : ['', 'See also:', ...subcommands.flatMap((subcommand) => commandLines(subcommand, width))]),
     '',
     command.examples.length === 1 ? 'Example:' : 'Examples:',
     ...command.examples.map((example) => `  ${example.replace(/^skein /, () => `${program} `)}`),
   ].join('\n')
 }
 
-/** The commands that people begin with. */
-const first = ['init', 'issue', 'now', 'apply', 'agents', 'tasks', 'budget', 'set', 'get', 'ui', 'tonight', 'demo']
+/** The commands listed in the introductory help. */
+const starterCommands = [
+  'init',
+  'issue',
+  'now',
+  'apply',
+  'agents',
+  'tasks',
+  'budget',
+  'set',
+  'get',
+  'ui',
+  'tonight',
+  'demo',
+]
 
-export function helpToBegin(table: readonly Command[], columns: number, program: string = 'skein'): string {
-  const width = Math.min(columns, mostColumns)
-  const shown = first.flatMap((name) => table.filter((command) => command.name === name))
+export function introductoryHelp(table: readonly Command[], columns: number, program: string = 'skein'): string {
+  const width = Math.min(columns, maxColumns)
+  const starters = starterCommands.flatMap((name) => table.filter((command) => command.name === name))
   return [
     'skein: replicated state for agent fleets',
     '',
-    ...shown.flatMap((command) => commandLines(command, width)),
+    ...starters.flatMap((command) => commandLines(command, width)),
     '',
-    ...wrapped(
+    ...wrapText(
       `\`${program} help all\` lists all ${table.length} commands, and \`${program} COMMAND --help\` explains one, with an example.`,
       width,
     ),
@@ -47,7 +65,7 @@ export function helpToBegin(table: readonly Command[], columns: number, program:
 }
 
 export function helpForAll(table: readonly Command[], columns: number, program: string = 'skein'): string {
-  const width = Math.min(columns, mostColumns)
+  const width = Math.min(columns, maxColumns)
   return [
     'skein: replicated state for agent fleets',
     '',
@@ -56,7 +74,7 @@ export function helpForAll(table: readonly Command[], columns: number, program: 
     'Options of every command that asks a node:',
     ...optionLines({ ...nodeOptions, ...commonOptions }, width),
     '',
-    ...wrapped(
+    ...wrapText(
       `A token comes from SKEIN_TOKEN. \`${program} COMMAND --help\` explains a command, with an example.`,
       width,
     ),
@@ -74,15 +92,15 @@ function optionLines(options: Options, width: number): string[] {
   )
 }
 
-function entry(name: string, says: string, width: number): string[] {
+function entry(name: string, description: string, width: number): string[] {
   const indent = ' '.repeat(nameColumn + 2)
-  const [first = '', ...more] = wrapped(says, Math.max(20, width - nameColumn - 2))
+  const [first = '', ...more] = wrapText(description, Math.max(20, width - nameColumn - 2))
   const rest = more.map((line) => indent + line)
   if (name.length > nameColumn - 2) return [`  ${name}`, indent + first, ...rest]
   return [`  ${name.padEnd(nameColumn)}${first}`, ...rest]
 }
 
-export function wrapped(text: string, width: number): string[] {
+export function wrapText(text: string, width: number): string[] {
   const lines: string[] = []
   let line = ''
   for (const word of text.split(' ')) {

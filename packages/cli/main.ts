@@ -1,123 +1,129 @@
 /**
- * The command line: finds the command, parses its arguments, runs it, and prints the answer. Exit codes: 0 for success; 1 if
- * the answer is no; 2 for wrong usage; 3 if the node is out of reach or the directory cannot be opened.
+ * Entry point of the CLI: finds the command, parses its arguments, runs it and prints the result. Exit codes: 0 for
+ * success; 1 for a negative result; 2 for invalid usage; 3 if the node is unreachable or the data directory cannot be
+ * opened.
  */
 import { didYouMean } from '../../src/base/nearest.ts'
 import { ownVersion } from '../../src/node/version.ts'
 import { Client } from './client.ts'
-import { UsageError, sayable, usageOf, type Answer, type Call, type Command } from './command.ts'
-import { helpFor, helpForAll, helpToBegin } from './help.ts'
-import { commandIn, parse, type Parsed } from './parse.ts'
+import { UsageError, toErrorReport, usageOf, type CommandResult, type Call, type Command } from './command.ts'
+import { helpFor, helpForAll, introductoryHelp } from './help.ts'
+import { matchCommand, parse, type ParsedArguments } from './parse.ts'
 import { programName } from './program.ts'
 import { findNode } from './reach-node.ts'
 import { Screen } from './screen.ts'
 
-const usualAgent = 'operator'
+const defaultAgent = 'operator'
 
-/** Scripts and agents run these again and again. All commands together would take 50 ms more, and 27 MB in a `skein mcp` that runs for hours. */
-const often: Readonly<Record<string, () => Promise<readonly Command[]>>> = {
+/**
+ * Commands that scripts and agents run frequently are loaded on their own. Loading all commands would add 50 ms, and 27
+ * MB to a `skein mcp` that runs for hours.
+ */
+const frequentCommands: Readonly<Record<string, () => Promise<readonly Command[]>>> = {
   mcp: async () => [(await import('./serve/mcp-command.ts')).mcpCommand],
   watch: async () => [(await import('./commands/watch.ts')).watchCommand],
   tasks: async () => (await import('./commands/tasks.ts')).taskCommands,
-  ...Object.fromEntries(['get', 'set', 'del', 'ls', 'log', 'incr', 'claim', 'release'].map((name) => [name, entries])),
+  ...Object.fromEntries(
+    ['get', 'set', 'del', 'ls', 'log', 'incr', 'claim', 'release'].map((name) => [name, loadEntryCommands]),
+  ),
 }
 
-async function entries(): Promise<readonly Command[]> {
+async function loadEntryCommands(): Promise<readonly Command[]> {
   return (await import('./commands/entries.ts')).entryCommands
 }
 
 const [, , first = ''] = process.argv
-const commands = Object.hasOwn(often, first)
-  ? await often[first]!()
+const commands = Object.hasOwn(frequentCommands, first)
+  ? await frequentCommands[first]!()
   : (await import('./commands/all-commands.ts')).commands
 
 async function main(words: readonly string[]): Promise<number> {
   const { env } = process
   const screen = new Screen(process.stdout, process.stderr, env)
-  const found = commandIn(words, commands)
-  if (found === undefined) return without(words, screen)
-  const { command, rest } = found
+  const match = matchCommand(words, commands)
+  if (match === undefined) return handleUnmatched(words, screen)
+  const { command, rest } = match
   const isJson = rest.includes('--json')
   try {
     const parsed = parse(command, rest)
     if (parsed.options.has('help')) {
-      explain(command, screen)
+      printHelp(command, screen)
       return 0
     }
     let node = ''
     const call = callOf(parsed, screen, () => node)
     if (command.local !== true && command.local?.(call) !== true) node = await findNode(call)
-    const answer = await command.run(call)
+    const result = await command.run(call)
     screen.clearProgress()
-    if (answer === undefined) return 0
-    say(answer, parsed.options.has('json'), screen)
-    return answer.yes === false ? 1 : 0
+    if (result === undefined) return 0
+    printResult(result, parsed.options.has('json'), screen)
+    return result.yes === false ? 1 : 0
   } catch (error) {
     if (error instanceof UsageError) {
-      complain(screen, isJson, {
+      printError(screen, isJson, {
         code: 'usage',
         message: error.message,
         hint: `usage: ${usageOf(command)}; more: ${programName} ${command.name} --help`,
       })
       return 2
     }
-    const said = sayable(error)
-    if (said === undefined) throw error
+    const report = toErrorReport(error)
+    if (report === undefined) throw error
     const hint =
-      said.code === 'unauthenticated'
+      report.code === 'unauthenticated'
         ? `Set SKEIN_TOKEN; \`${programName} key agent new\` creates a token. On the node's host, --node unix:DIR/node.sock needs none.`
-        : said.hint
-    complain(screen, isJson, { ...said, hint })
-    return said.exit
+        : report.hint
+    printError(screen, isJson, { ...report, hint })
+    return report.exit
   }
 }
 
-/** No such command: prints help for all commands or for a group, or suggests a similar command. */
-function without(words: readonly string[], screen: Screen): number {
-  const plain = words.filter((word) => !word.startsWith('-'))
-  const [first] = plain
-  if (first === undefined || (first === 'help' && plain.length === 1)) {
+/** Handles input that matches no command: prints the general or group help, or suggests a similar command. */
+function handleUnmatched(words: readonly string[], screen: Screen): number {
+  const positionals = words.filter((word) => !word.startsWith('-'))
+  const [first] = positionals
+  if (first === undefined || (first === 'help' && positionals.length === 1)) {
     if (words.includes('--version')) return version(screen)
-    screen.line(helpToBegin(commands, screen.columns, programName))
+    screen.line(introductoryHelp(commands, screen.columns, programName))
     return words.length === 0 ? 2 : 0
   }
   if (first === 'help') {
-    if (plain[1] === 'all') {
+    if (positionals[1] === 'all') {
       screen.line(helpForAll(commands, screen.columns, programName))
       return 0
     }
-    const found = commandIn(plain.slice(1), commands)
-    if (found !== undefined) {
-      explain(found.command, screen)
+    const match = matchCommand(positionals.slice(1), commands)
+    if (match !== undefined) {
+      printHelp(match.command, screen)
       return 0
     }
   }
-  const group = groupOf(plain)
+  const group = groupOf(positionals)
   if (group !== undefined) {
     if (words.some((word) => word === '--help' || word === '-h')) {
       screen.line(helpForAll(group.members, screen.columns, programName))
       return 0
     }
-    const next = plain[group.name.split(' ').length]
-    const known = group.members.map(({ name }) => name.slice(group.name.length + 1))
-    const said =
+    const next = positionals[group.name.split(' ').length]
+    const subcommands = group.members.map(({ name }) => name.slice(group.name.length + 1))
+    const message =
       next === undefined
         ? `${group.name} needs one more word`
-        : `there is no \`${group.name} ${next}\`.${didYouMean(next, known)}`
-    screen.complain(`${said}\nthere are ${group.members.map(({ name }) => `\`${name}\``).join(', ')}`)
+        : `there is no \`${group.name} ${next}\`.${didYouMean(next, subcommands)}`
+    screen.complain(`${message}\nthere are ${group.members.map(({ name }) => `\`${name}\``).join(', ')}`)
     return 2
   }
-  const known = new Set(commands.map(({ name }) => name.split(' ')[0] ?? name))
-  screen.complain(`there is no command ${first}.${didYouMean(first, known)}\n${programName} help all lists them`)
+  const commandNames = new Set(commands.map(({ name }) => name.split(' ')[0] ?? name))
+  screen.complain(`there is no command ${first}.${didYouMean(first, commandNames)}\n${programName} help all lists them`)
   return 2
 }
 
-function explain(command: Command, screen: Screen): void {
-  const below = commands.filter(({ name }) => name.startsWith(`${command.name} `))
-  screen.line(helpFor(command, screen.columns, programName, below))
+function printHelp(command: Command, screen: Screen): void {
+  const subcommands = commands.filter(({ name }) => name.startsWith(`${command.name} `))
+  screen.line(helpFor(command, screen.columns, programName, subcommands))
 }
 
-/** The commands that share the longest beginning with the words. */
+/** Returns the command group that matches the longest prefix of `words`. */
 function groupOf(
   words: readonly string[],
 ): { readonly name: string; readonly members: readonly Command[] } | undefined {
@@ -134,7 +140,7 @@ function version(screen: Screen): number {
   return 0
 }
 
-function callOf({ args, options }: Parsed, screen: Screen, node: () => string): Call {
+function callOf({ args, options }: ParsedArguments, screen: Screen, node: () => string): Call {
   const { env } = process
   const text = (option: string): string | undefined => options.get(option)?.at(-1)
   let client: Client | undefined
@@ -144,7 +150,8 @@ function callOf({ args, options }: Parsed, screen: Screen, node: () => string): 
     json: options.has('json'),
     screen,
     environment: env,
-    // Created on demand: only commands that can stop in order handle signals. Any other command is ended by the signal.
+    // Created on demand, so that only commands that can shut down gracefully install signal handlers. A signal
+    // terminates any other command.
     get stop() {
       return (stop ??= stopSignal())
     },
@@ -155,24 +162,24 @@ function callOf({ args, options }: Parsed, screen: Screen, node: () => string): 
       (client ??= new Client({
         node: node(),
         token: env['SKEIN_TOKEN'] || undefined,
-        // With a token, the node knows the agent.
-        agent: text('agent') ?? (env['SKEIN_AGENT'] || (env['SKEIN_TOKEN'] ? undefined : usualAgent)),
+        // With a token, the node derives the agent from it.
+        agent: text('agent') ?? (env['SKEIN_AGENT'] || (env['SKEIN_TOKEN'] ? undefined : defaultAgent)),
       })),
   }
 }
 
 /**
- * Signals this soon after the first are not a second request: a supervisor signals every process of a group, and npm passes
- * signals on as well. A guess: nobody deliberately presses Ctrl-C twice within it.
+ * Signals within this interval of the first count as the same request: a supervisor signals every process in a group,
+ * and npm forwards signals as well. Untuned; a deliberate second Ctrl-C takes longer.
  */
-const sameRequestMs = 1000
+const signalDebounceMs = 1000
 
-/** The first signal asks for an orderly stop. A second one ends the process at once, which loses nothing durable. */
+/** The first signal requests a graceful shutdown. A second one exits immediately, which loses nothing durable. */
 function stopSignal(): AbortSignal {
   const stop = new AbortController()
   let firstMs: number | undefined
-  const end = (): void => {
-    if (firstMs !== undefined && performance.now() - firstMs < sameRequestMs) return
+  const onSignal = (): void => {
+    if (firstMs !== undefined && performance.now() - firstMs < signalDebounceMs) return
     if (stop.signal.aborted) {
       process.stderr.write('ended at once\n')
       process.exit(130)
@@ -180,22 +187,22 @@ function stopSignal(): AbortSignal {
     firstMs = performance.now()
     stop.abort()
   }
-  process.on('SIGINT', end)
-  process.on('SIGTERM', end)
-  process.on('SIGHUP', end)
+  process.on('SIGINT', onSignal)
+  process.on('SIGTERM', onSignal)
+  process.on('SIGHUP', onSignal)
   return stop.signal
 }
 
-function say({ data, text, note }: Answer, isJson: boolean, screen: Screen): void {
+function printResult({ data, text, note }: CommandResult, isJson: boolean, screen: Screen): void {
   if (isJson) return screen.line(JSON.stringify(data))
   if (typeof text === 'string') screen.line(text)
   else screen.table(text)
-  // Notes are for people. Print them to stderr, so that they do not end up in a pipe.
+  // Notes are for human readers. Print them to stderr, so that they stay out of pipes.
   if (note !== undefined && note !== '') screen.complain(note)
 }
 
-function complain(screen: Screen, isJson: boolean, said: { code: string; message: string; hint: string }): void {
-  const { code, message, hint } = said
+function printError(screen: Screen, isJson: boolean, report: { code: string; message: string; hint: string }): void {
+  const { code, message, hint } = report
   if (isJson) screen.line(JSON.stringify({ code, message, hint }))
   else screen.complain(`${code === 'usage' ? '' : `${code}: `}${message}${hint === '' ? '' : `\n${hint}`}`)
 }

@@ -3,7 +3,7 @@ import { oneLine, durationText } from '../../src/base/readable.ts'
 import { UsageError, parseValue, type Command } from './command.ts'
 import { commands } from './commands/all-commands.ts'
 import { helpFor, helpForAll } from './help.ts'
-import { commandIn, parse } from './parse.ts'
+import { matchCommand, parse } from './parse.ts'
 import { Screen, agoText, sizeText } from './screen.ts'
 
 const command: Command = {
@@ -45,18 +45,18 @@ describe('the arguments and options of a command line', () => {
   )
 
   test('the longest name wins, and options may stand before it', () => {
-    expect(commandIn(['peers', 'ls', '--json'], commands)?.command.name).toBe('peers ls')
-    expect(commandIn(['--json', 'key', 'agent', 'new', 'x'], commands)).toMatchObject({
+    expect(matchCommand(['peers', 'ls', '--json'], commands)?.command.name).toBe('peers ls')
+    expect(matchCommand(['--json', 'key', 'agent', 'new', 'x'], commands)).toMatchObject({
       command: { name: 'key agent new' },
       rest: ['--json', 'x'],
     })
-    expect(commandIn(['--agent', 'get', 'conflicts', '--severity', 'low', 'ls', 's'], commands)).toMatchObject({
+    expect(matchCommand(['--agent', 'get', 'conflicts', '--severity', 'low', 'ls', 's'], commands)).toMatchObject({
       command: { name: 'conflicts ls' },
       rest: ['--agent', 'get', '--severity', 'low', 's'],
     })
-    expect(commandIn(['--node', 'status'], commands)).toBeUndefined()
-    expect(commandIn(['peers'], commands)?.command.name).toBe('peers')
-    expect(commandIn(['key'], commands)).toBeUndefined()
+    expect(matchCommand(['--node', 'status'], commands)).toBeUndefined()
+    expect(matchCommand(['peers'], commands)?.command.name).toBe('peers')
+    expect(matchCommand(['key'], commands)).toBeUndefined()
   })
 })
 

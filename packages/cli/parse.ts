@@ -1,28 +1,31 @@
 /**
- * Parses the typed words against the options and arguments of a command. Unlike `util.parseArgs`, it takes `-5` as a number,
+ * Parses a command line against a command's options and arguments. Unlike `util.parseArgs`, it treats `-5` as a number,
  * treats `--limit=5` and `--limit 5` alike, and suggests a similar name for an unknown option.
  */
 import { didYouMean } from '../../src/base/nearest.ts'
 import { UsageError, optionsOf, type Command, type Options } from './command.ts'
 
-export interface Parsed {
+export interface ParsedArguments {
   readonly args: readonly string[]
   readonly options: ReadonlyMap<string, readonly string[]>
 }
 
-/** The command whose name the words begin with; the longest name wins. Options may come before the name or within it. */
-export function commandIn(
+/**
+ * Finds the command with the longest name that `words` begins with. Options may precede the name or appear between its
+ * words.
+ */
+export function matchCommand(
   words: readonly string[],
   table: readonly Command[],
 ): { readonly command: Command; readonly rest: readonly string[] } | undefined {
-  let found: { command: Command; rest: readonly string[] } | undefined
+  let best: { command: Command; rest: readonly string[] } | undefined
   for (const command of table) {
     const name = command.name.split(' ')
-    if (found !== undefined && name.length <= found.command.name.split(' ').length) continue
+    if (best !== undefined && name.length <= best.command.name.split(' ').length) continue
     const rest = withoutName(words, name, optionsOf(command))
-    if (rest !== undefined) found = { command, rest }
+    if (rest !== undefined) best = { command, rest }
   }
-  return found
+  return best
 }
 
 function withoutName(words: readonly string[], name: readonly string[], options: Options): string[] | undefined {
@@ -35,19 +38,19 @@ function withoutName(words: readonly string[], name: readonly string[], options:
     else {
       rest.push(word)
       // The value of an option may look like a part of the command's name.
-      if (takesNext(word, options)) rest.push(...words.slice(++at, at + 1))
+      if (takesValue(word, options)) rest.push(...words.slice(++at, at + 1))
     }
   }
   return [...rest, ...words.slice(at)]
 }
 
-function takesNext(word: string, options: Options): boolean {
+function takesValue(word: string, options: Options): boolean {
   const name = word.slice(2)
   return Object.hasOwn(options, name) && options[name]?.takes !== undefined
 }
 
-export function parse(command: Command, words: readonly string[]): Parsed {
-  const known = optionsOf(command)
+export function parse(command: Command, words: readonly string[]): ParsedArguments {
+  const definitions = optionsOf(command)
   const options = new Map<string, string[]>()
   const args: string[] = []
   for (let at = 0; at < words.length; at++) {
@@ -59,9 +62,9 @@ export function parse(command: Command, words: readonly string[]): Parsed {
     if (word === '-h') options.set('help', [''])
     else if (word.startsWith('--')) {
       const [, name = '', inline] = /^--([^=]*)(?:=([\s\S]*))?$/.exec(word) ?? []
-      const option = Object.hasOwn(known, name) ? known[name] : undefined
+      const option = Object.hasOwn(definitions, name) ? definitions[name] : undefined
       if (option === undefined) {
-        throw new UsageError(`this command has no option --${name}.${didYouMean(name, Object.keys(known), '--')}`)
+        throw new UsageError(`this command has no option --${name}.${didYouMean(name, Object.keys(definitions), '--')}`)
       }
       if (option.takes === undefined) {
         if (inline !== undefined) throw new UsageError(`--${name} takes no value`)
@@ -81,10 +84,10 @@ export function parse(command: Command, words: readonly string[]): Parsed {
 }
 
 function checkCount(command: Command, args: readonly string[]): void {
-  const takes = command.args ?? []
-  const missing = takes.filter(({ optional }) => optional !== true)[args.length]
+  const expected = command.args ?? []
+  const missing = expected.filter(({ optional }) => optional !== true)[args.length]
   if (missing !== undefined) throw new UsageError(`${missing.name} is missing`)
-  if (takes.at(-1)?.many !== true && args.length > takes.length) {
-    throw new UsageError(`${args[takes.length] ?? ''} is one argument too many`)
+  if (expected.at(-1)?.many !== true && args.length > expected.length) {
+    throw new UsageError(`${args[expected.length] ?? ''} is one argument too many`)
   }
 }

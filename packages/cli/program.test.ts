@@ -7,19 +7,19 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { skein } from '../../test/support/cli/cli.test-kit.ts'
-import { programOf, type Called } from './program.ts'
+import { programOf, type Invocation } from './program.ts'
 
 const checkout = join(import.meta.dirname, '..', '..')
 
 describe('the command in hints is one that works where the user stands', () => {
-  const started: Called = {
+  const started: Invocation = {
     script: '/home/me/skein/bin/skein.js',
     checkout: '/home/me/skein',
     cwd: '/home/me/skein',
     environment: {},
     platform: 'linux',
   }
-  const cases: readonly [where: string, called: Partial<Called>, program: string][] = [
+  const cases: readonly [where: string, called: Partial<Invocation>, program: string][] = [
     ['in the checkout', {}, 'bin/skein.js'],
     ['by npm, from a folder of it', { environment: { INIT_CWD: '/home/me/skein/docs' } }, '../bin/skein.js'],
     ['by npm, beside the program', { environment: { INIT_CWD: '/home/me/skein/bin' } }, './skein.js'],

@@ -1,105 +1,117 @@
 /**
- * The node that a program means: the one that it names, else the one that runs here, else the one of this place, which is started. Commands,
- * `skein mcp`, `skein init`, the keeper and `connect` all ask here. Most find a node that runs, and load nothing to start one.
+ * Node discovery. Selects the explicitly named node, else the one running locally, else starts one for the current data
+ * directory. Commands, `skein mcp`, `skein init`, the controller and `connect` all use this module. The code that
+ * starts a node is loaded lazily, since one is usually running.
  */
 import { isAbsolute, resolve } from 'node:path'
 import type { ConnectOptions, SkeinClient } from '../client/client.ts'
 import type { NodeToStart } from '../client/start-node.ts'
-import { answers, livingOwner, socketPath, usualDir } from '../../src/node/storage/data-dir.ts'
+import { isListening, liveOwner, socketPath, defaultDataDir } from '../../src/node/storage/data-dir.ts'
 import { ownVersion } from '../../src/node/version.ts'
-import { commonDirOf, dirFor, fleetDirOf, fleetKeyIn, spaceAt, spaceIn } from './fleet-dir.ts'
+import { commonDirOf, dataDirForFleet, fleetDirOf, fleetKeyIn, spaceAt, readRepositorySpace } from './fleet-dir.ts'
 import { git } from './git.ts'
 
-export const usualNode = 'http://127.0.0.1:7401'
+export const defaultNodeUrl = 'http://127.0.0.1:7401'
 
 type Environment = Readonly<Record<string, string | undefined>>
 
-/** The options and the environment of a command, or those of a program. */
-export interface Meant {
+/** The options and environment from which a command or an application selects its node. */
+export interface NodeSelector {
   readonly environment: Environment
   readonly text: (option: string) => string | undefined
 }
 
-export function nodeNamed({ text, environment }: Meant): string | undefined {
+export function explicitNodeOf({ text, environment }: NodeSelector): string | undefined {
   return text('node') ?? (environment['SKEIN_NODE'] || undefined)
 }
 
-/** A data directory may stand in place of an address. */
-export function addressIn(node: string): string {
+/** Resolves a data directory to the address of its socket. Any other address is returned unchanged. */
+export function resolveNodeAddress(node: string): string {
   return node.startsWith('.') || isAbsolute(node) ? `unix:${socketPath(node)}` : node
 }
 
-/** The data directory: that of an option or of the environment, or of the repository's fleet. Undefined for the one of this user. */
-function dirNamed({ text, environment }: Meant): string | undefined {
+/**
+ * Returns the data directory given by an option, the environment or the repository's fleet. Undefined means the user's
+ * default directory.
+ */
+function explicitDirOf({ text, environment }: NodeSelector): string | undefined {
   return text('dir') ?? (environment['SKEIN_DIR'] || fleetDirOf(process.cwd()))
 }
 
-export function dirOf(meant: Meant): string {
-  return resolve(dirNamed(meant) ?? usualDir())
+export function dirOf(selector: NodeSelector): string {
+  return resolve(explicitDirOf(selector) ?? defaultDataDir())
 }
 
-/** Where the node answers, if it runs. */
-function addressOf(meant: Meant): string {
-  const dir = dirOf(meant)
-  const owner = livingOwner(dir)
-  if (owner?.http !== undefined && owner.startedBy === undefined) return reachable(owner.http)
-  // Another node than that of a directory that was named must not get its tasks.
-  return owner === undefined && dirNamed(meant) === undefined ? usualNode : `unix:${socketPath(dir)}`
+/** Returns the address at which the node listens if it is running. */
+function addressOf(selector: NodeSelector): string {
+  const dir = dirOf(selector)
+  const owner = liveOwner(dir)
+  if (owner?.http !== undefined && owner.startedBy === undefined) return toDialableUrl(owner.http)
+  // If a directory was named, never fall back to the default address: another node must not receive its tasks.
+  return owner === undefined && explicitDirOf(selector) === undefined ? defaultNodeUrl : `unix:${socketPath(dir)}`
 }
 
-/** A node that listens on all addresses of its host is reached by that of loopback. */
-export function reachable(url: string): string {
+/** Replaces a wildcard host in a listen URL with the loopback address. */
+export function toDialableUrl(url: string): string {
   return url.replace('//0.0.0.0:', '//127.0.0.1:').replace('//[::]:', '//[::1]:')
 }
 
 async function isServed(node: string): Promise<boolean> {
   const [, path] = /^unix:(.+)$/.exec(node) ?? []
   const { hostname, port } = new URL(node)
-  return answers(path === undefined ? { host: hostname, port: Number(port) } : { path })
+  return isListening(path === undefined ? { host: hostname, port: Number(port) } : { path })
 }
 
-/** The address of the node, which answers there unless it was named. */
-export async function findNode(meant: Meant, options?: { readonly isPatient: boolean }): Promise<string> {
-  const named = nodeNamed(meant)
-  if (named !== undefined) return named
-  const dir = dirOf(meant)
-  const [owner, socket] = [livingOwner(dir), socketPath(dir)]
-  // The socket asks for no token.
-  const address = owner === undefined || socket === undefined ? addressOf(meant) : `unix:${socket}`
+/**
+ * Returns the node's address, starting the node if necessary. An explicitly named node is returned without checking
+ * that it responds.
+ */
+export async function findNode(selector: NodeSelector, options?: { readonly isPatient: boolean }): Promise<string> {
+  const explicitNode = explicitNodeOf(selector)
+  if (explicitNode !== undefined) return explicitNode
+  const dir = dirOf(selector)
+  const [owner, socket] = [liveOwner(dir), socketPath(dir)]
+  // Prefer the socket, which requires no token.
+  const address = owner === undefined || socket === undefined ? addressOf(selector) : `unix:${socket}`
   const { startedBy = ownVersion() } = owner ?? {}
   if (startedBy === ownVersion() && (await isServed(address))) return address
   const { startNode } = await import('../client/start-node.ts')
-  await startNode(await nodeOf(meant), options)
+  await startNode(await startOptionsOf(selector), options)
   return `unix:${socket}`
 }
 
-/** A client for programs that stay. It starts the node again if that has ended. */
-export async function reach(meant: Meant, options: ConnectOptions = {}): Promise<SkeinClient> {
-  const named = nodeNamed(meant)
-  const node = named === undefined ? addressOf(meant) : addressIn(named)
-  if (named !== undefined || (!node.startsWith('unix:') && (await isServed(node)))) {
+/** Returns a client for a long-running process. The client restarts a local node that has exited. */
+export async function reach(selector: NodeSelector, options: ConnectOptions = {}): Promise<SkeinClient> {
+  const explicitNode = explicitNodeOf(selector)
+  const node = explicitNode === undefined ? addressOf(selector) : resolveNodeAddress(explicitNode)
+  if (explicitNode !== undefined || (!node.startsWith('unix:') && (await isServed(node)))) {
     return (await import('../client/index.ts')).connect({ ...options, node })
   }
-  const first = await nodeOf(meant)
-  // `skein init` may have let this machine into a fleet since. The working directory may be gone.
-  const again = async (): Promise<NodeToStart> => {
-    const now = await nodeOf(meant).catch(() => first)
-    return now.dir === first.dir ? now : first
+  const initial = await startOptionsOf(selector)
+  // Resolve again on restart, because `skein init` may have joined this machine to a fleet in the meantime. That can
+  // fail if the working directory is gone.
+  const refresh = async (): Promise<NodeToStart> => {
+    const current = await startOptionsOf(selector).catch(() => initial)
+    return current.dir === initial.dir ? current : initial
   }
-  return (await import('../client/open-or-connect.ts')).shareNode(first, options, again)
+  return (await import('../client/open-or-connect.ts')).shareNode(initial, options, refresh)
 }
 
-async function nodeOf(meant: Meant): Promise<NodeToStart> {
-  const { environment } = meant
-  const dir = dirOf(meant)
+async function startOptionsOf(selector: NodeSelector): Promise<NodeToStart> {
+  const { environment } = selector
+  const dir = dirOf(selector)
   const { embeddingsOf, resolveConfig } = await import('./config.ts')
   const embeddings = embeddingsOf(resolveConfig({ environment }).config)
-  if (spaceIn(dir) !== undefined) return { ...(await nodeOfFleet(dir, environment)), ...embeddings }
-  // Programs without this command find the node of the user at the usual port. The console and Python need any port.
-  return { dir, ...embeddings, port: dirNamed(meant) === undefined ? Number(new URL(usualNode).port) : 0 }
+  if (readRepositorySpace(dir) !== undefined) return { ...(await nodeOfFleet(dir, environment)), ...embeddings }
+  // Applications without the CLI find the user's node on the default port. Other nodes still need some port, for the
+  // console and Python.
+  return { dir, ...embeddings, port: explicitDirOf(selector) === undefined ? Number(new URL(defaultNodeUrl).port) : 0 }
 }
 
-/** The node of a fleet can be reached from everywhere, by members only: they have its key. Programs of this host use the socket in its directory. */
+/**
+ * Returns the start options for a repository's node. A fleet's node listens on all interfaces, but admits only members
+ * that have the fleet key. Local processes use the socket in its directory.
+ */
 export async function nodeOfFleet(dir: string, environment: Environment): Promise<NodeToStart> {
   const fleetKey = fleetKeyIn(dir)
   if (fleetKey === undefined) return { dir, port: 0 }
@@ -107,8 +119,8 @@ export async function nodeOfFleet(dir: string, environment: Environment): Promis
   const common = { dir, fleetKey, listen: listenOf(environment), port: 0 }
   const space = environment['SKEIN_SPACE'] || (await spaceAt(process.cwd()))
   if (cwd === undefined || space === undefined) return common
-  // A machine that was invited may have another remote than the others, or none.
-  const isInvited = dir === dirFor(fleetKey)
+  // An invited machine may have a different remote from the others, or none.
+  const isInvited = dir === dataDirForFleet(fleetKey)
   const hasRemote = (await git(cwd, 'remote', 'get-url', 'origin')) !== ''
   const bucket = hasRemote && !isInvited ? { bucket: 'git:origin' } : {}
   return { ...common, ...bucket, cwd, repository: { space, isInvited } }

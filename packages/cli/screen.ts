@@ -1,6 +1,6 @@
 /**
- * Prints answers: tables for people on a terminal, tab-separated values for pipes, and progress only on a terminal. Text from
- * peers and agents cannot control a terminal; pipes get it unchanged.
+ * CLI output: aligned tables on a terminal, tab-separated values in a pipe, and progress only on a terminal. Text from
+ * peers and agents is escaped so that it cannot control a terminal; a pipe receives it unchanged.
  */
 import type { OpeningReport } from '../../src/store/store.ts'
 import { oneLine, readable, durationText } from '../../src/base/readable.ts'
@@ -11,7 +11,7 @@ interface Output {
   readonly isTTY?: boolean
   readonly columns?: number
   readonly writableNeedDrain?: boolean
-  once?(event: 'drain', then: () => void): unknown
+  once?(event: 'drain', listener: () => void): unknown
 }
 
 export class Screen {
@@ -20,10 +20,10 @@ export class Screen {
   readonly #out: Output
   readonly #errors: Output
   /**
-   * Stands for the escape character in our own colour codes until they are written. It is random, so that no other text can
-   * contain it.
+   * Placeholder for the escape character in our own colour codes until they are written. It is random, so that
+   * untrusted text cannot contain it.
    */
-  readonly #brush = String(Math.random())
+  readonly #escapeMarker = String(Math.random())
   #progress = ''
 
   constructor(out: Output, errors: Output, environment: Readonly<Record<string, string | undefined>>) {
@@ -43,17 +43,19 @@ export class Screen {
     this.#out.write(`${this.shown(text)}\n`)
   }
 
-  /** Resolves once a slow reader has caught up. Until then, unread output takes memory. */
+  /**
+   * Resolves once the output has drained. Callers await it for backpressure, since unread output is buffered in memory.
+   */
   hasRoom(): Promise<void> {
     const out = this.#out
     if (out.writableNeedDrain !== true) return Promise.resolve()
     return new Promise((resolve) => out.once?.('drain', resolve))
   }
 
-  /** The text as it may be printed to this output. */
-  shown(text: string, on: Output = this.#out): string {
-    const parts = text.split(this.#brush)
-    return (on.isTTY === true ? parts.map(readable) : parts).join('\u001B')
+  /** Returns the text with control characters escaped if `output` is a terminal. */
+  shown(text: string, output: Output = this.#out): string {
+    const parts = text.split(this.#escapeMarker)
+    return (output.isTTY === true ? parts.map(readable) : parts).join('\u001B')
   }
 
   complain(text: string): void {
@@ -61,7 +63,7 @@ export class Screen {
     this.#errors.write(`${this.shown(text, this.#errors)}\n`)
   }
 
-  /** One line that is overwritten each time. Printed only on a terminal. */
+  /** Prints a progress line that overwrites the previous one. Does nothing unless standard error is a terminal. */
   progress(text: string): void {
     if (this.#errors.isTTY !== true) return
     this.clearProgress()
@@ -86,27 +88,27 @@ export class Screen {
   }
 
   /**
-   * The lines of a table with aligned columns. Lines are cut at the width of the terminal. If they do not fit, empty columns
-   * and minor ones are left out.
+   * Formats a table with aligned columns, truncating lines to the terminal width. If the table is too wide, empty and
+   * minor columns are omitted.
    */
   grid(columns: readonly string[], rows: readonly (readonly Cell[])[], minor: readonly string[] = []): string[] {
-    // Not `Math.max(...all)`: there may be more rows than a call takes arguments.
-    const widths = columns.map((name, at) =>
-      rows.reduce((widest, row) => Math.max(widest, width(plainCell(row[at] ?? ''))), width(name)),
+    // Not `Math.max(...all)`: the number of rows may exceed the argument limit.
+    const widths = columns.map((name, index) =>
+      rows.reduce((widest, row) => Math.max(widest, width(plainCell(row[index] ?? ''))), width(name)),
     )
-    const isTooWide = widths.reduce((sum, one) => sum + one + 2, -2) > this.columns
+    const isTooWide = widths.reduce((sum, columnWidth) => sum + columnWidth + 2, -2) > this.columns
     const isShown = columns.map(
-      (name, at) => !isTooWide || (!minor.includes(name) && rows.some((row) => plainCell(row[at] ?? '') !== '')),
+      (name, index) => !isTooWide || (!minor.includes(name) && rows.some((row) => plainCell(row[index] ?? '') !== '')),
     )
     const lineOf = (row: readonly Cell[]): string => {
-      let left = this.columns
+      let remaining = this.columns
       const cells: string[] = []
-      for (const [at, cell] of row.entries()) {
-        if (left <= 0) break
-        if (isShown[at] === false) continue
-        const text = cut(plainCell(cell), left)
-        const filled = at === row.length - 1 ? text : padded(text, widths[at] ?? 0)
-        left -= width(filled) + 2
+      for (const [index, cell] of row.entries()) {
+        if (remaining <= 0) break
+        if (isShown[index] === false) continue
+        const text = truncate(plainCell(cell), remaining)
+        const filled = index === row.length - 1 ? text : padded(text, widths[index] ?? 0)
+        remaining -= width(filled) + 2
         cells.push(typeof cell === 'string' ? filled : this.paint(cell.tone, filled))
       }
       return cells.join('  ')
@@ -115,7 +117,7 @@ export class Screen {
   }
 
   paint(tone: Tone, text: string): string {
-    return this.hasColour ? `${this.#brush}[${tones[tone]}m${text}${this.#brush}[0m` : text
+    return this.hasColour ? `${this.#escapeMarker}[${tones[tone]}m${text}${this.#escapeMarker}[0m` : text
   }
 }
 
@@ -134,18 +136,18 @@ function plainCell(cell: Cell): string {
 let graphemes: Intl.Segmenter | undefined
 const plainText = /^[ -~]*$/
 
-function units(text: string): string[] {
+function splitGraphemes(text: string): string[] {
   graphemes ??= new Intl.Segmenter(undefined, { granularity: 'grapheme' })
   return Array.from(graphemes.segment(text), ({ segment }) => segment)
 }
 
 function width(text: string): number {
-  return plainText.test(text) ? text.length : units(text).length
+  return plainText.test(text) ? text.length : splitGraphemes(text).length
 }
 
-function cut(text: string, columns: number): string {
+function truncate(text: string, columns: number): string {
   if (width(text) <= columns) return text
-  return `${units(text)
+  return `${splitGraphemes(text)
     .slice(0, Math.max(0, columns - 1))
     .join('')}…`
 }
@@ -154,7 +156,7 @@ export function padded(text: string, columns: number): string {
   return text.padEnd(columns + text.length - width(text))
 }
 
-/** The part of an id or revision that is enough to tell it from others. */
+/** Abbreviates an id or revision to a prefix that is long enough to distinguish it. */
 export function short(id: string): string {
   return id.slice(0, 8)
 }
@@ -167,12 +169,12 @@ export function sizeText(sizeBytes: number): string {
   return `${size >= 100 || at === 0 ? Math.round(size) : size.toFixed(1)} ${names[at] ?? ''}`
 }
 
-/** The time may lie in the future if this clock is behind. */
+/** Formats an age. It may be negative if the local clock is behind. */
 export function agoText(ms: number): string {
   return ms < 1000 ? 'now' : `${durationText(ms)} ago`
 }
 
-/** What somebody has to know about the data directory that was opened. */
+/** Returns the warnings that an operator should see after a data directory is opened. */
 export function openingLines({ found, setAside, lostUnsynced, warnings }: OpeningReport): string[] {
   const lines = [...warnings]
   if (found === 'unclean') lines.unshift('the last run did not stop in order; all data was checked')

@@ -1,4 +1,4 @@
-/** The settings of a node as flags of a command, and the file that has them. */
+/** Exposes a node's settings as command-line flags, and reads its configuration file. */
 import { existsSync } from 'node:fs'
 import { flagOf, settingNames, settings, type Setting, type SettingName } from './config.ts'
 import { UsageError, type Call, type Option, type Options } from './command.ts'
@@ -13,39 +13,43 @@ function optionOf(name: SettingName): [string, Option][] {
   const flag = flagOf(name)
   if (flag === undefined) return []
   const { reader, fallback, help }: Setting<unknown> = settings[name]
-  const shown = typeof fallback === 'string' && fallback !== '' ? ` (${fallback})` : ''
+  const defaultSuffix = typeof fallback === 'string' && fallback !== '' ? ` (${fallback})` : ''
   return [
     [
       flag,
       {
         takes: reader.takes,
-        help: `${help.replace(/\.$/, '')}${shown}.`,
+        help: `${help.replace(/\.$/, '')}${defaultSuffix}.`,
         ...(reader.many === true && { many: true }),
       },
     ],
   ]
 }
 
-const usualConfig = 'skein.yaml'
+const defaultConfigFile = 'skein.yaml'
 
-/** The file with the settings, if there is one. */
+/** Returns the path of the configuration file, if there is one. */
 export function configPath(call: Call): string | undefined {
   const path = call.text('config') ?? (call.environment['SKEIN_CONFIG'] || undefined)
-  return path ?? (existsSync(usualConfig) ? usualConfig : undefined)
+  return path ?? (existsSync(defaultConfigFile) ? defaultConfigFile : undefined)
 }
 
-/** The settings of the node as JSON, and the section `agents`, which is for the keeper. Only YAML files have it. */
+/**
+ * Returns the node's settings as JSON text, and the `agents` section, which configures the controller. Only YAML files
+ * have that section.
+ */
 export async function readConfig(path: string): Promise<{ readonly text: string; readonly agents?: unknown }> {
   const text = readTextFile(path)
   if (!/\.ya?ml$/.test(path)) return { text }
   const { parse } = await import('yaml')
-  let all: unknown
+  let document: unknown
   try {
-    all = parse(text)
+    document = parse(text)
   } catch (error) {
     throw new UsageError(`${path}: ${(error as Error).message}`)
   }
-  if (typeof all !== 'object' || all === null || !('agents' in all)) return { text: JSON.stringify(all) }
-  const { agents, ...settings } = all
+  if (typeof document !== 'object' || document === null || !('agents' in document))
+    return { text: JSON.stringify(document) }
+  const { agents, ...settings } = document
   return { text: JSON.stringify(settings), agents }
 }

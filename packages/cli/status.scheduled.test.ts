@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { temporary } from '../../test/support/service/http/server.test-kit.ts'
 import { daemon, skein, type Daemon, type Said } from '../../test/support/cli/cli.test-kit.ts'
-import { inWords, lookTwice } from './commands/fleet.ts'
+import { describeSyncStatus, sampleSyncStatus } from './commands/fleet.ts'
 import type { PeerView } from '../../src/service/fleet-view.ts'
 import type { NodeView } from '../../src/service/service.ts'
 
@@ -58,9 +58,9 @@ const quiet = {
 test('missing changes are reported only if they stay missing, not while they arrive', async () => {
   const said = async (...looks: readonly Partial<NodeView['fleet']>[]): Promise<string> => {
     const left = looks.map((fleet) => ({ ...quiet, fleet: { ...quiet.fleet, ...fleet } }))
-    const { status, isFlowing } = await lookTwice(() => Promise.resolve(left.shift() as NodeView))
+    const { status, isFlowing } = await sampleSyncStatus(() => Promise.resolve(left.shift() as NodeView))
     expect(left).toEqual([])
-    return inWords(status, isFlowing).line
+    return describeSyncStatus(status, isFlowing).line
   }
   const [few, others] = [{ gaps: 3, lagMs: 2 }, 'no other node is known']
   expect(await said({ gaps: 0 })).toBe(others)
@@ -78,7 +78,7 @@ test('[FL16] members that are away and lack changes are named, beside those that
     apart: [],
     unheld: 0,
   } as Partial<PeerView> as PeerView
-  const lines = (peers: readonly PeerView[]): unknown => inWords({ ...quiet, peers }).line
+  const lines = (peers: readonly PeerView[]): unknown => describeSyncStatus({ ...quiet, peers }).line
   const dead: PeerView = { ...peer, node: 'c', state: 'dead', lacks: { here: 0, there: 5 } }
   expect(lines([peer, dead])).toBe('this node has everything; not confirmed yet by c (away, 5 changes)')
   expect(lines([{ ...peer, apart: ['s'] }])).toBe('no: these nodes have another space of the same name: s at b')

@@ -5,7 +5,7 @@ import { daemon, skein, type Daemon, type Said } from '../../test/support/cli/cl
 import { Client } from './client.ts'
 import type { Call } from './command.ts'
 import { taskCommands } from './commands/tasks.ts'
-import { commandIn, parse } from './parse.ts'
+import { matchCommand, parse } from './parse.ts'
 
 let folder: Awaited<ReturnType<typeof temporary>>
 let node: Daemon
@@ -23,7 +23,7 @@ afterAll(async () => {
 })
 
 function run(words: readonly string[]): Promise<Said> {
-  ran.add(commandIn(words, taskCommands)?.command.name ?? '')
+  ran.add(matchCommand(words, taskCommands)?.command.name ?? '')
   return skein(words, { environment: { SKEIN_NODE: node.ready.http } })
 }
 

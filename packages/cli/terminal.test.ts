@@ -1,6 +1,6 @@
 /** Text from agents and peers cannot control the terminal of its reader, and reaches a pipe unchanged. */
 import { expect, test, vi } from 'vitest'
-import { perform } from '../../examples/demo/stage.ts'
+import { runDemo } from '../../examples/demo/stage.ts'
 import type { Client } from './client.ts'
 import type { Call } from './command.ts'
 import { watchCommand } from './commands/watch.ts'
@@ -62,7 +62,7 @@ test('on a terminal, the nodes of a demo run until Ctrl-C', async () => {
   let out = ''
   const screen = new Screen({ isTTY: true, write: (text) => (out += text) }, { write: () => true }, { NO_COLOR: '1' })
   const call: Partial<Call> = { json: false, screen, stop: ctrlC.signal, has: () => true }
-  const over = perform(call as Call, async () => ({ well: true }))
+  const over = runDemo(call as Call, async () => ({ well: true }))
   await vi.waitFor(() => expect(out).toContain('Ctrl-C stops them.'), 60_000)
   const [url = ''] = /http:\S+/.exec(out) ?? []
   expect(await (await fetch(url)).text()).toContain('<title>Skein</title>')

@@ -1,8 +1,8 @@
-/** Prints what answers say to people: see `src/service/words/page.ts`. */
+/** Renders result pages for the terminal. See `src/service/words/page.ts`. */
 import { durationText, oneLine, valueText } from '../../src/base/readable.ts'
 import { commandText, isSentence } from '../../src/service/words/page.ts'
 import type { Facts, Next, AnswerPage, Detail, Sentence, Shape } from '../../src/service/words/page.ts'
-import type { Answer, Call, Cell, Tone } from './command.ts'
+import type { CommandResult, Call, Cell, Tone } from './command.ts'
 import { programName } from './program.ts'
 import { agoText, padded } from './screen.ts'
 
@@ -18,34 +18,35 @@ const tones: Readonly<Partial<Record<Shape, Tone>>> = {
 const clock = new Intl.DateTimeFormat(undefined, { hour: '2-digit', minute: '2-digit', hourCycle: 'h23' })
 const day = new Intl.DateTimeFormat(undefined, { day: 'numeric', month: 'short' })
 
-/** A time of today, or a day and a time. */
+/** Formats a timestamp, omitting the date if it is today. */
 function timeText(ms: number): string {
   const isToday = new Date(ms).toDateString() === new Date().toDateString()
   return `${isToday ? '' : `${day.format(ms)}, `}${clock.format(ms)}`
 }
 
-const farText = (ms: number): string => (ms > 0 ? `in ${durationText(ms)}` : agoText(-ms))
+const relativeTimeText = (ms: number): string => (ms > 0 ? `in ${durationText(ms)}` : agoText(-ms))
 
-function textOf(said: Detail | Sentence): string {
-  if (said === undefined) return ''
-  if (typeof said !== 'object') return String(said)
-  if (isSentence(said)) return said.map(textOf).join('')
-  if ('name' in said) return said.name
-  if ('time' in said) return said.isFar === true ? farText(said.time - Date.now()) : timeText(said.time)
-  if ('amount' in said) return String(said.amount)
-  if ('value' in said) return valueText(said.value)
-  if ('url' in said) return said.url
-  return said.state ?? said.says
+function textOf(detail: Detail | Sentence): string {
+  if (detail === undefined) return ''
+  if (typeof detail !== 'object') return String(detail)
+  if (isSentence(detail)) return detail.map(textOf).join('')
+  if ('name' in detail) return detail.name
+  if ('time' in detail)
+    return detail.isFar === true ? relativeTimeText(detail.time - Date.now()) : timeText(detail.time)
+  if ('amount' in detail) return String(detail.amount)
+  if ('value' in detail) return valueText(detail.value)
+  if ('url' in detail) return detail.url
+  return detail.state ?? detail.says
 }
 
-/** Programs compare times, also those of another day. */
-const pipeText = (said: Detail | Sentence): string =>
-  typeof said === 'object' && 'time' in said ? new Date(said.time).toISOString() : textOf(said)
+/** Formats a value for a pipe. Timestamps are ISO 8601, so that scripts can compare them across days. */
+const pipeText = (detail: Detail | Sentence): string =>
+  typeof detail === 'object' && 'time' in detail ? new Date(detail.time).toISOString() : textOf(detail)
 
-const isAmount = (said: Detail | Sentence): boolean =>
-  said === undefined || typeof said === 'number' || (typeof said === 'object' && 'amount' in said)
+const isAmount = (detail: Detail | Sentence): boolean =>
+  detail === undefined || typeof detail === 'number' || (typeof detail === 'object' && 'amount' in detail)
 
-/** The columns that have any cell. Amounts stand at the right. */
+/** Returns the non-empty columns. Numeric columns are right-aligned. */
 function columnsOf(rows: readonly Facts[]): readonly { readonly name: string; readonly cells: readonly string[] }[] {
   const names = Object.keys(rows[0] ?? {}).filter((name) => rows.some((row) => row[name] !== undefined))
   return names.map((name) => {
@@ -60,9 +61,9 @@ export function factLines(rows: readonly Facts[]): readonly string[] {
     const width = cells.reduce((widest, cell) => Math.max(widest, cell.length), 0)
     return cells.map((cell) => padded(cell, width))
   })
-  return rows.map((_, at) =>
+  return rows.map((_, index) =>
     columns
-      .map((cells) => cells[at])
+      .map((cells) => cells[index])
       .join('  ')
       .trimEnd(),
   )
@@ -70,37 +71,38 @@ export function factLines(rows: readonly Facts[]): readonly string[] {
 
 export const adviceText = (next: Next): string => `To ${next.does}: ${commandText(next, programName)}`
 
-/** `data`: the output of `--json`. */
-export function told(
+/** Renders a page as the result of a command. `data` is the output for `--json`. */
+export function renderResultPage(
   call: Pick<Call, 'screen'>,
   data: unknown,
   { title, says = [], facts, lists, next = [] }: AnswerPage,
-): Answer {
+): CommandResult {
   const sentences = [`${textOf(title)}.`, ...says.map(textOf)]
   const [list] = lists
   if (facts === undefined && list !== undefined) {
     const { rows, minor, none } = list
-    const nothing = none === undefined ? '' : `${none.says}. ${adviceText(none)}`
-    // In a pipe each column keeps its place, and only the rows count.
+    const emptyText = none === undefined ? '' : `${none.says}. ${adviceText(none)}`
+    // In a pipe, print only the rows, and keep empty columns so that positions are stable.
     if (!call.screen.isTerminal) {
-      return { data, text: { columns: [], rows: rows.map((row) => Object.values(row).map(pipeText)), none: nothing } }
+      return { data, text: { columns: [], rows: rows.map((row) => Object.values(row).map(pipeText)), none: emptyText } }
     }
     const columns = columnsOf(rows)
     const cellOf = (row: Facts | undefined, name: string, text = ''): Cell => {
-      const said = row?.[name]
-      const tone = typeof said === 'object' && 'is' in said && said.is !== undefined ? tones[said.is] : undefined
+      const detail = row?.[name]
+      const tone =
+        typeof detail === 'object' && 'is' in detail && detail.is !== undefined ? tones[detail.is] : undefined
       return tone === undefined ? text : { text, tone }
     }
-    const cells = rows.map((row, at) => columns.map(({ name, cells }) => cellOf(row, name, cells[at])))
-    const text = { columns: columns.map(({ name }) => name), rows: cells, minor, none: nothing }
+    const cells = rows.map((row, index) => columns.map(({ name, cells }) => cellOf(row, name, cells[index])))
+    const text = { columns: columns.map(({ name }) => name), rows: cells, minor, none: emptyText }
     return { data, text, ...(rows.length > 0 && { note: oneLine(sentences.join(' ')) }) }
   }
-  const known = Object.entries(facts ?? {}).flatMap(([name, said]) => (said === undefined ? [] : [{ name, said }]))
-  const ways = next.map((one) => ({ command: commandText(one, programName), does: one.does }))
+  const factRows = Object.entries(facts ?? {}).flatMap(([name, said]) => (said === undefined ? [] : [{ name, said }]))
+  const nextSteps = next.map((step) => ({ command: commandText(step, programName), does: step.does }))
   const lines = [
     ...sentences,
-    ...factLines(known),
-    ...[...lists, { name: 'Next', rows: ways }].flatMap(({ name = '', rows }) =>
+    ...factLines(factRows),
+    ...[...lists, { name: 'Next', rows: nextSteps }].flatMap(({ name = '', rows }) =>
       rows.length === 0 ? [] : [`${name}:`, ...factLines(rows).map((line) => `  ${line}`)],
     ),
   ]

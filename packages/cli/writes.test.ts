@@ -5,15 +5,15 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { temporary } from '../../test/support/service/http/server.test-kit.ts'
 import { daemon, skein } from '../../test/support/cli/cli.test-kit.ts'
-import type { Ask, Client } from './client.ts'
+import type { RequestOptions, Client } from './client.ts'
 import type { Call } from './command.ts'
 import { entryCommands } from './commands/entries.ts'
 import { parse } from './parse.ts'
 
 test('a command waits longer for the answer to a write than the node waits for peers', async () => {
-  const asked: { readonly args: { readonly timeoutMs?: number }; readonly ask: Ask }[] = []
+  const asked: { readonly args: { readonly timeoutMs?: number }; readonly ask: RequestOptions }[] = []
   const client = {
-    async call(name: string, args: object, ask: Ask) {
+    async call(name: string, args: object, ask: RequestOptions) {
       if (name === 'get') return { value: 1 }
       asked.push({ args, ask })
       return { version: 'v', durable: true, changed: true }

@@ -1,8 +1,8 @@
-/** Lists of tasks, which come in pages. */
+/** Iterates over paginated task lists. */
 import type { TaskDoor, TaskQuery } from '../../src/tasks/task-operations.ts'
 import type { TaskView } from '../../src/tasks/view.ts'
 
-/** All tasks that match, page by page. */
+/** Yields every matching task, fetching page by page. */
 export async function* allTasks(
   tasks: Pick<TaskDoor<never>, 'list'>,
   query: Omit<TaskQuery, 'after'>,

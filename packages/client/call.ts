@@ -1,38 +1,38 @@
 /**
- * Requests whose types follow from the operations of the node. These functions are not methods of the session, because the declarations
- * of a package contain all that the types of its classes name.
+ * Requests typed by the node's operation definitions. These are functions rather than methods of the session, because a
+ * package's declaration files include every type that its classes mention.
  */
-import type { AnswerOf, CallName, Given, Listing } from '../../src/service/calls.ts'
+import type { ResponseOf, CallName, CallInput, PagedCallName } from '../../src/service/calls.ts'
 import type { Session } from './reconnecting-session.ts'
 
-/** May be sent again after a lost connection, so a write needs a name by which the node recognises it. */
+/** Sends a request. It may be resent after a lost connection, so a write needs an idempotency key. */
 export function call<Name extends CallName>(
   session: Session,
   name: Name,
-  args: Given<Name>,
+  args: CallInput<Name>,
   signal?: AbortSignal,
   isCancelled?: boolean,
-): Promise<AnswerOf<Name>> {
+): Promise<ResponseOf<Name>> {
   const message = { do: name, ...(args as object) }
-  return session.ask(message, 'read', signal, isCancelled) as Promise<AnswerOf<Name>>
+  return session.ask(message, 'read', signal, isCancelled) as Promise<ResponseOf<Name>>
 }
 
-/** Asks for one page after another, until an answer has no cursor. */
-export async function* pages<Name extends Listing>(
+/** Yields successive pages until a response has no cursor. */
+export async function* pages<Name extends PagedCallName>(
   session: Session,
   name: Name,
-  args: Given<Name>,
+  args: CallInput<Name>,
   signal?: AbortSignal,
-): AsyncGenerator<AnswerOf<Name>, void, void> {
+): AsyncGenerator<ResponseOf<Name>, void, void> {
   let cursor: string | undefined
   do {
     const page: { readonly cursor?: string | undefined } = await call(
       session,
       name,
-      { ...(args as object), cursor } as Given<Name>,
+      { ...(args as object), cursor } as CallInput<Name>,
       signal,
     )
-    yield page as Awaited<AnswerOf<Name>>
+    yield page as Awaited<ResponseOf<Name>>
     cursor = page.cursor
   } while (cursor !== undefined)
 }

@@ -1,4 +1,4 @@
-/** The conflicts of a node in another process. The API mirrors that of a node in this process. */
+/** The conflicts API of a remote node. It mirrors that of an embedded node. */
 import { SkeinError } from '../../src/base/errors.ts'
 import { checkOptions } from '../../src/base/options.ts'
 import type {
@@ -21,7 +21,7 @@ import type { AuditLine, AuditReport } from '../../src/conflicts/record/audit.ts
 import type { ConflictEvent } from '../../src/conflicts/record/case-events.ts'
 import { invalidOption } from '../../src/crdt/handles/settings.ts'
 import type { AskOptions } from './remote-handles.ts'
-import type { AnswerOf, CallName, Given } from '../../src/service/calls.ts'
+import type { ResponseOf, CallName, CallInput } from '../../src/service/calls.ts'
 import { call, pages } from './call.ts'
 import { checkJson } from './json.ts'
 import { LinkWatch, type WatchHost } from './link-watch.ts'
@@ -29,7 +29,7 @@ import { PendingWrite } from './pending-writes.ts'
 import { ClientReceipt } from './receipt.ts'
 import type { Session } from './reconnecting-session.ts'
 
-type InSpace = AskOptions & { readonly space?: string }
+type SpaceScopedOptions = AskOptions & { readonly space?: string }
 
 const filters = ['space', 'prefix', 'state', 'stage', 'rule', 'severity', 'owner', 'overdue', 'sort'] as const
 
@@ -43,15 +43,18 @@ export class ClientConflicts {
     this.#agent = agent
   }
 
-  /** Conflicts with their evidence, sorted by space and id, or as `sort` says. Each page shows a single moment. */
+  /**
+   * Lists conflicts with their evidence, ordered by space and id unless `sort` is given. Each page is a consistent
+   * snapshot.
+   */
   async *list(options: ConflictOptions & AskOptions = {}): AsyncGenerator<Conflict, void, void> {
     const { signal, ...filter } = checkOptions(options, [...filters, 'signal'])
     for await (const { conflicts } of pages(this.#session, 'conflicts', filter, signal)) yield* conflicts
   }
 
-  async get(id: string, options: InSpace = {}): Promise<Conflict | undefined> {
+  async get(id: string, options: SpaceScopedOptions = {}): Promise<Conflict | undefined> {
     try {
-      return await this.#ask('conflict', { conflict: checkId(id) }, options)
+      return await this.#request('conflict', { conflict: checkId(id) }, options)
     } catch (error) {
       if (error instanceof SkeinError && error.code === 'unknown_conflict') return undefined
       throw error
@@ -59,32 +62,32 @@ export class ClientConflicts {
   }
 
   /**
-   * The changes to a conflict's entries around the time of the conflict, oldest first, and which of them each side had seen.
-   * Reaches as far back as the node's log.
+   * Returns the changes to a conflict's entries around the time of the conflict, oldest first, and which of them each
+   * side had seen. Limited to what the node's log retains.
    */
-  async history(id: string, options: InSpace = {}): Promise<readonly ConflictHistoryItem[]> {
-    return (await this.#ask('conflictHistory', { conflict: checkId(id) }, options)).items
+  async history(id: string, options: SpaceScopedOptions = {}): Promise<readonly ConflictHistoryItem[]> {
+    return (await this.#request('conflictHistory', { conflict: checkId(id) }, options)).items
   }
 
   /** Counts conflicts, and lists the rules that the node does not evaluate. This reads all conflicts. */
-  async stats({ since, ...options }: InSpace & StatsOptions = {}): Promise<readonly ConflictsStatus[]> {
-    return (await this.#ask('conflictStats', { since }, options)).spaces
+  async stats({ since, ...options }: SpaceScopedOptions & StatsOptions = {}): Promise<readonly ConflictsStatus[]> {
+    return (await this.#request('conflictStats', { since }, options)).spaces
   }
 
-  /** The actions that a decision to `compensate` can name, as far as the node knows them. */
+  /** Returns the actions known to the node that a `compensate` decision can name. */
   async actions(options: AskOptions = {}): Promise<readonly ActionStatus[]> {
-    return (await this.#ask('conflictActions', {}, options)).actions
+    return (await this.#request('conflictActions', {}, options)).actions
   }
 
   /**
-   * The node's audit log: what it has found, received, decided and done about conflicts, oldest first. It has a limited
-   * length.
+   * Yields the node's audit log, oldest first: the conflicts that it detected, received and decided, and the actions
+   * that it took. The log's length is bounded.
    */
   async *audit(options: AuditOptions & AskOptions = {}): AsyncGenerator<AuditLine, void, void> {
     const { after: first, space, id, signal } = checkOptions(options, ['after', 'space', 'id', 'signal'])
     let after: number | undefined = first ?? 0
     do {
-      const page: AnswerOf<'audit'> = await call(this.#session, 'audit', { space, conflict: id, after }, signal)
+      const page: ResponseOf<'audit'> = await call(this.#session, 'audit', { space, conflict: id, after }, signal)
       yield* page.lines
       after = page.after
     } while (after !== undefined)
@@ -96,12 +99,12 @@ export class ClientConflicts {
     return call(this.#session, 'verifyAudit', {}, signal)
   }
 
-  /** Reports a contradiction that no rule has found. The result of the receipt is the id of the conflict. */
+  /** Reports a contradiction that no rule detected. The receipt's result is the id of the conflict. */
   raise(options: RaiseOptions): ClientReceipt<string> {
-    const given = checkOptions(options, ['space', 'keys', 'dots', 'severity', 'agent', 'reason', 'durability'])
-    checkJson(given)
-    const write = new PendingWrite(this.#session, { space: given.space, key: undefined })
-    write.send({ do: 'raise', ...(this.#agent !== undefined && { agent: this.#agent }), ...given })
+    const input = checkOptions(options, ['space', 'keys', 'dots', 'severity', 'agent', 'reason', 'durability'])
+    checkJson(input)
+    const write = new PendingWrite(this.#session, { space: input.space, key: undefined })
+    write.send({ do: 'raise', ...(this.#agent !== undefined && { agent: this.#agent }), ...input })
     return new ClientReceipt(write)
   }
 
@@ -110,17 +113,20 @@ export class ClientConflicts {
     return this.#act('resolve', id, options, ['revision', 'choice'])
   }
 
-  /** Acknowledges a conflict. Then no policy settles it. */
+  /** Acknowledges a conflict, which prevents policies from resolving it. */
   ack(id: string, options: ConflictCall = {}): ClientReceipt {
     return this.#act('ack', id, options, [])
   }
 
-  /** Assigns the conflict to an owner. While it has one, no policy settles it. */
+  /** Assigns the conflict to an owner. No policy resolves a conflict while it has one. */
   assign(id: string, options: AssignOptions): ClientReceipt {
     return this.#act('assign', id, options, ['to'])
   }
 
-  /** Postpones a conflict: until then it is not overdue, nobody is notified, and no policy settles it. */
+  /**
+   * Postpones a conflict. Until the given time it is not overdue, sends no notifications, and is not resolved by any
+   * policy.
+   */
   snooze(id: string, options: SnoozeOptions): ClientReceipt {
     return this.#act('snooze', id, options, ['untilMs', 'forMs'])
   }
@@ -130,24 +136,37 @@ export class ClientConflicts {
     return this.#act('propose', id, options, ['revision', 'choice', 'confidence'])
   }
 
-  /** Reports changes as the node learns of them. A slow reader gets a gap event, as does one whose node was away. */
-  watch(options: InSpace = {}): ConflictWatch {
+  /**
+   * Reports changes to conflicts as the node learns of them. The reader gets a gap event if it falls behind or the
+   * connection is interrupted.
+   */
+  watch(options: SpaceScopedOptions = {}): ConflictWatch {
     const { space, signal } = checkOptions(options, ['space', 'signal'])
     return new ConflictWatch(this.#session, space, signal)
   }
 
-  async #ask<Name extends CallName>(name: Name, args: Given<Name>, options: InSpace): Promise<AnswerOf<Name>> {
+  async #request<Name extends CallName>(
+    name: Name,
+    args: CallInput<Name>,
+    options: SpaceScopedOptions,
+  ): Promise<ResponseOf<Name>> {
     const { space, signal } = checkOptions(options, ['space', 'signal'])
-    return call(this.#session, name, { ...Object(args), space } as Given<Name>, signal)
+    return call(this.#session, name, { ...Object(args), space } as CallInput<Name>, signal)
   }
 
-  #act(does: string, id: string, options: ConflictCall, own: readonly string[]): ClientReceipt {
-    const call = checkOptions(options, [...own, 'space', 'agent', 'reason', 'durability'] as (keyof ConflictCall)[])
+  #act(operation: string, id: string, options: ConflictCall, extraOptions: readonly string[]): ClientReceipt {
+    const call = checkOptions(options, [
+      ...extraOptions,
+      'space',
+      'agent',
+      'reason',
+      'durability',
+    ] as (keyof ConflictCall)[])
     checkJson(call)
-    const by = this.#agent === undefined ? {} : { agent: this.#agent }
-    const about = { space: call.space ?? '', key: undefined, conflict: checkId(id) }
-    const write = new PendingWrite(this.#session, about)
-    write.send({ do: does, conflict: id, ...by, ...call })
+    const attribution = this.#agent === undefined ? {} : { agent: this.#agent }
+    const subject = { space: call.space ?? '', key: undefined, conflict: checkId(id) }
+    const write = new PendingWrite(this.#session, subject)
+    write.send({ do: operation, conflict: id, ...attribution, ...call })
     return new ClientReceipt(write)
   }
 }
@@ -159,7 +178,10 @@ function checkId(id: unknown): string {
 
 export class ConflictWatch extends LinkWatch<ConflictEvent | ConflictGap> {
   readonly #space: string | undefined
-  /** Has the node watched before? While it was away, changes were not reported. */
+  /**
+   * True once the watch has been started. Changes during a disconnection are not reported, so a restart must emit a
+   * gap.
+   */
   #hasBegun = false
 
   constructor(host: WatchHost, space: string | undefined, signal: AbortSignal | undefined) {

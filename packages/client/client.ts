@@ -1,4 +1,4 @@
-/** The client of a node in another process. Its API mirrors that of a node in this process. */
+/** The client for a node in another process. Its API mirrors that of an embedded node. */
 import { toHex } from '../../src/base/bytes.ts'
 import { SkeinError } from '../../src/base/errors.ts'
 import { decodeValue } from '../../src/base/msgpack.ts'
@@ -11,8 +11,8 @@ import type { VerifiedSpace } from '../../src/service/fleet-view.ts'
 import type { NodeView } from '../../src/service/service.ts'
 import type { SpaceStatus } from '../../src/node/api/space-handle.ts'
 import type { Caller, Grant } from '../../src/service/access-rights.ts'
-import { mostTimerMs } from '../../src/base/waiting/safe-within.ts'
-import type { AnswerOf, CallName, Given } from '../../src/service/calls.ts'
+import { maxTimerMs } from '../../src/base/waiting/safe-within.ts'
+import type { ResponseOf, CallName, CallInput } from '../../src/service/calls.ts'
 import { call } from './call.ts'
 import { checkJson } from './json.ts'
 import { targetOf, type Dial } from './link.ts'
@@ -23,33 +23,38 @@ import type { AskOptions } from './remote-handles.ts'
 import { ClientSpace } from './space.ts'
 
 export interface ConnectOptions {
-  /** `http://host:port`, `https:`, or `unix:/path/of/node.sock`. Defaults to `SKEIN_NODE`, or the usual address on this host. */
+  /**
+   * `http://host:port`, `https:`, or `unix:/path/of/node.sock`. Defaults to `SKEIN_NODE`, or else the default address
+   * on this host.
+   */
   readonly node?: string
   /** An agent token. A function is called again for each connection. */
   readonly token?: string | (() => string)
-  /** The agent of writes that name none. With a token it is the token's agent, and any other name is refused. */
+  /** The default agent for writes. With a token it is the token's agent, and any other name is rejected. */
   readonly agent?: string
-  /** How long `connect` waits for the node. With 0 it returns at once, and requests wait until the node answers. */
+  /**
+   * How long `connect` waits for the node. With 0 it returns immediately, and requests wait until the node responds.
+   */
   readonly timeoutMs?: number
   readonly signal?: AbortSignal
-  /** Called when a connection begins or ends, and when a write fails whose receipt nobody looks at. */
+  /** Called when a connection opens or closes, and when a write fails whose receipt is not observed. */
   readonly tell?: (event: ClientEvent) => void
 }
 
 /** The default address of a node on this host. */
-const usualNode = 'http://127.0.0.1:7401'
-const connectMs = 10_000
-const closeMs = 5_000
-const declareEveryMs = 1_000
+const defaultNodeUrl = 'http://127.0.0.1:7401'
+const defaultConnectTimeoutMs = 10_000
+const defaultCloseTimeoutMs = 5_000
+const redeclareIntervalMs = 1_000
 
 export class SkeinClient implements AsyncDisposable {
-  /** Conflicts that merging could not settle: list, watch and decide them. */
+  /** Lists, watches and resolves the conflicts that merging could not reconcile. */
   readonly conflicts: ClientConflicts
   readonly #session: Session
   readonly #agent: string | undefined
   readonly #declared = new Map<string, { readonly rules: RuleSet; readonly atMs: number }>()
-  /** The node that answered when `#declared` was filled. */
-  #declaredAt: string | undefined = undefined
+  /** The node to which the rules in `#declared` were sent. */
+  #declaredNode: string | undefined = undefined
 
   /** @internal */
   constructor(session: Session, agent: string | undefined) {
@@ -58,7 +63,7 @@ export class SkeinClient implements AsyncDisposable {
     this.#agent = agent
   }
 
-  /** The common memory of all agents, in the space `memory`, which the tools of MCP use as well. */
+  /** The shared memory of all agents, in the space `memory`, which the MCP tools also use. */
   get memory(): ClientMemory {
     return this.space('memory').memory
   }
@@ -68,19 +73,19 @@ export class SkeinClient implements AsyncDisposable {
     return this.#session.state
   }
 
-  /** The node that answers, or that answered last. */
+  /** The id of the connected node, or of the last one. */
   get node(): string | undefined {
     return this.#session.node
   }
 
-  /** The number of unanswered requests. Above a limit, further ones are refused as `busy`. */
+  /** The number of outstanding requests. Above a limit, further requests are rejected with `busy`. */
   get waiting(): number {
     return this.#session.waiting
   }
 
   /**
-   * A space of the node. The handle costs nothing; the first write creates the space. A definition gives types to its entries.
-   * Its rules are declared unless the space already has them.
+   * Returns a handle to a space, without contacting the node; the first write creates the space. A definition adds
+   * types to its entries, and its rules are declared unless the space already has them.
    */
   space<Schemas extends SpaceSchemas = SpaceSchemas>(
     name: string,
@@ -96,9 +101,9 @@ export class SkeinClient implements AsyncDisposable {
    * Declaring unchanged rules has no effect.
    */
   #declare(name: string, rules: RuleSet): void {
-    const known = this.#declared.get(name)
+    const previous = this.#declared.get(name)
     const nowMs = Date.now()
-    if (known?.rules === rules && nowMs < known.atMs + declareEveryMs) return
+    if (previous?.rules === rules && nowMs < previous.atMs + redeclareIntervalMs) return
     this.#declared.set(name, { rules, atMs: nowMs })
     const agent = this.#agent === undefined ? {} : { agent: this.#agent }
     this.#session
@@ -110,10 +115,12 @@ export class SkeinClient implements AsyncDisposable {
       })
   }
 
-  /** @internal Called when a node answers. A different node may not have the rules. */
+  /**
+   * @internal Called on each connection. Redeclares the rules if the node is a different one, which may not have them.
+   */
   connected(node: string): void {
-    const isAnother = this.#declaredAt !== undefined && this.#declaredAt !== node
-    this.#declaredAt = node
+    const isAnother = this.#declaredNode !== undefined && this.#declaredNode !== node
+    this.#declaredNode = node
     if (!isAnother) return
     const declared = [...this.#declared]
     this.#declared.clear()
@@ -144,41 +151,46 @@ export class SkeinClient implements AsyncDisposable {
     return true
   }
 
-  /** @internal An operation by its name. It may be sent again after a lost connection, so a write needs an idempotency key. */
+  /**
+   * @internal Runs an operation by name. It may be resent after a lost connection, so a write needs an idempotency key.
+   */
   ask(operation: string, args: Readonly<Record<string, unknown>>, signal?: AbortSignal): Promise<unknown> {
     return this.#session.ask({ do: operation, ...args }, 'read', signal)
   }
 
   /**
-   * Carries out an operation of the node by its name, also one that has no method here. docs/reference/stream.md lists them. It may be sent
-   * again after a lost connection, so give a write an `idempotencyKey`.
+   * Runs any operation of the node by name, including those that have no method here; docs/reference/stream.md lists
+   * them. The request may be resent after a lost connection, so give a write an `idempotencyKey`.
    *
    *     const { agents } = await client.call('agents', { space: 'fleet' })
    */
-  call<Name extends CallName>(name: Name, args: Given<Name>, options: AskOptions = {}): Promise<AnswerOf<Name>> {
+  call<Name extends CallName>(name: Name, args: CallInput<Name>, options: AskOptions = {}): Promise<ResponseOf<Name>> {
     const { signal } = checkOptions(options, ['signal'])
     checkJson(args)
     return call(this.#session, name, args, signal)
   }
 
-  /** The name and the rights of this client, as the node sees them. */
+  /** Returns this client's identity and permissions, as the node sees them. */
   async me(options: AskOptions = {}): Promise<Pick<Caller, 'id' | 'agent'> & { readonly grants: readonly Grant[] }> {
     return call(this.#session, 'me', {}, options.signal)
   }
 
-  /** The state of the node and its peers, and how far they are apart. */
+  /** Returns the state of the node and its peers, including replication lag. */
   async status(options: AskOptions = {}): Promise<NodeView> {
     return call(this.#session, 'status', {}, options.signal)
   }
 
-  /** The events of the last days, as this node saw them. `skein tonight` prints them as sentences. */
+  /** Returns the events of the last few days, as this node observed them. `skein tonight` prints them as sentences. */
   async timeline({ signal, ...range }: AskOptions & { readonly from?: number; readonly to?: number } = {}): Promise<
-    AnswerOf<'timeline'>
+    ResponseOf<'timeline'>
   > {
     return call(this.#session, 'timeline', range, signal)
   }
 
-  /** Makes the node compare itself with its peers. Equal means the same root at the same vector, and so the same content. */
+  /**
+   * Has the node compare itself with its peers. Two replicas are equal if they have the same Merkle root at the same
+   * version vector, and therefore the same content.
+   */
   async verify(options: AskOptions & { readonly space?: string } = {}): Promise<readonly VerifiedSpace[]> {
     const { space, signal } = checkOptions(options, ['space', 'signal'])
     return (await call(this.#session, 'verify', { space }, signal)).spaces
@@ -195,11 +207,11 @@ export class SkeinClient implements AsyncDisposable {
   }
 
   /**
-   * Refuses new requests, ends watches, and waits for requests in flight: 5 s unless told otherwise. The rest then fail: with
-   * `closed` if they were never sent, or with `unanswered` for a write that was sent.
+   * Rejects new requests, ends watches, and waits for requests in flight, by default for 5 s. Any that remain then
+   * fail: with `closed` if they were never sent, or with `unanswered` for a write that was sent.
    */
   async close(options: { readonly timeoutMs?: number } = {}): Promise<void> {
-    await this.#session.close(options.timeoutMs ?? closeMs)
+    await this.#session.close(options.timeoutMs ?? defaultCloseTimeoutMs)
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -207,19 +219,19 @@ export class SkeinClient implements AsyncDisposable {
   }
 }
 
-/** `connect`, over the WebSocket of a runtime. */
+/** Implements `connect` over a runtime's WebSocket. */
 export async function connectOver(dial: Dial, options: ConnectOptions): Promise<SkeinClient> {
   const {
-    node = usualNode,
+    node = defaultNodeUrl,
     token,
     ...rest
   } = checkOptions(options, ['node', 'token', 'agent', 'timeoutMs', 'signal', 'tell'])
   const target = targetOf(node)
-  return begin(dial, async () => ({ target, token: tokenIn(typeof token === 'function' ? token() : token) }), rest)
+  return begin(dial, async () => ({ target, token: parseToken(typeof token === 'function' ? token() : token) }), rest)
 }
 
-/** Trims the token, since a file usually ends with a line break. */
-function tokenIn(text: string | undefined): string | undefined {
+/** Validates a token and trims it, since one read from a file usually ends with a newline. */
+function parseToken(text: string | undefined): string | undefined {
   const token = text?.trim()
   if (token === undefined || /^[!-~]*$/.test(token)) return token
   throw new SkeinError('invalid_argument', 'the token has characters that are not allowed in a token', {
@@ -227,16 +239,18 @@ function tokenIn(text: string | undefined): string | undefined {
   })
 }
 
-type Connecting = { readonly [Name in 'agent' | 'timeoutMs' | 'signal' | 'tell']?: ConnectOptions[Name] | undefined }
+type ConnectionOptions = {
+  readonly [Name in 'agent' | 'timeoutMs' | 'signal' | 'tell']?: ConnectOptions[Name] | undefined
+}
 
 /** Like `connect`, for callers that locate the node in another way. */
 export async function begin(
   dial: Dial,
   where: SessionOptions['where'],
-  { agent, timeoutMs = connectMs, signal, tell = warn }: Connecting,
+  { agent, timeoutMs = defaultConnectTimeoutMs, signal, tell = warn }: ConnectionOptions,
 ): Promise<SkeinClient> {
-  let last: SkeinError | undefined
-  const refused = Promise.withResolvers<never>()
+  let lastError: SkeinError | undefined
+  const failure = Promise.withResolvers<never>()
   const session = new Session({
     dial,
     where,
@@ -244,56 +258,56 @@ export async function begin(
     random: Math.random,
     tell(event) {
       if (event.kind === 'away') {
-        last = event.error
-        if (!event.error.retryable) refused.reject(event.error)
+        lastError = event.error
+        if (!event.error.retryable) failure.reject(event.error)
       }
       if (event.kind === 'connected') client.connected(event.node)
       tell(event)
     },
   })
   const client = new SkeinClient(session, agent)
-  refused.promise.catch(() => undefined)
+  failure.promise.catch(() => undefined)
   session.dial()
   if (timeoutMs === 0) return client
-  const late = setTimeout(
+  const deadline = setTimeout(
     () => {
-      refused.reject(last ?? new SkeinError('peer_unreachable', `no node answered within ${timeoutMs} ms`))
+      failure.reject(lastError ?? new SkeinError('peer_unreachable', `no node answered within ${timeoutMs} ms`))
     },
-    Math.min(timeoutMs, mostTimerMs),
+    Math.min(timeoutMs, maxTimerMs),
   )
-  const stop = (): void => refused.reject(new SkeinError('aborted', 'connecting was aborted', {}, signal?.reason))
+  const stop = (): void => failure.reject(new SkeinError('aborted', 'connecting was aborted', {}, signal?.reason))
   signal?.addEventListener('abort', stop)
   if (signal?.aborted === true) stop()
   try {
-    await Promise.race([session.connected(), refused.promise])
+    await Promise.race([session.connected(), failure.promise])
     return client
   } catch (error) {
     await client.close({ timeoutMs: 0 })
     throw error
   } finally {
-    clearTimeout(late)
+    clearTimeout(deadline)
     signal?.removeEventListener('abort', stop)
   }
 }
 
-/** The default for `tell`: warns of failed writes that nobody looks at. */
+/** The default for `tell`: warns about failed writes whose receipts are not observed. */
 function warn(event: ClientEvent): void {
   if (event.kind !== 'unseen') return
   const { space, key, conflict } = event
-  const where = conflict === undefined ? (key === undefined ? space : `${key} in ${space}`) : `conflict ${conflict}`
-  const what = `a write of ${where} failed: ${event.error.message}`
+  const subject = conflict === undefined ? (key === undefined ? space : `${key} in ${space}`) : `conflict ${conflict}`
+  const message = `a write of ${subject} failed: ${event.error.message}`
   const { process } = globalThis as Partial<typeof globalThis>
-  if (process === undefined) console.warn(what)
-  else process.emitWarning(what, 'SkeinWarning', event.error.code)
+  if (process === undefined) console.warn(message)
+  else process.emitWarning(message, 'SkeinWarning', event.error.code)
 }
 
-/** Restores the argument of `defineSpace`, so that it can be declared again. */
+/** Reconstructs the argument of `defineSpace`, so that the rules can be declared again. */
 function declarationOf({ bytes }: RuleSet): Readonly<Record<string, Value>> {
   const { version, rules, workflow } = decodeValue(bytes) as {
     readonly version: number
     readonly rules: readonly Readonly<Record<string, Value>>[]
     readonly workflow?: Readonly<Record<string, Value>>
   }
-  // The node itself decides how rules are judged.
+  // Omit `judged`: the node itself decides how rules are evaluated.
   return { ...workflow, version, rules: rules.map(({ judged: _judged, ...rule }) => rule) }
 }

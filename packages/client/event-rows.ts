@@ -1,10 +1,10 @@
-/** Makes events of the rows in which a node sends consecutive changes. */
+/** Expands the compact rows in which a node sends consecutive changes into events. */
 import type { OriginId } from '../../src/crdt/dot.ts'
 import type { EntryChanged } from '../../src/node/watch/watch.ts'
 import type { EventRow, EventHead } from '../../src/service/event-rows.ts'
 
 export function eventOf({ space, type, agent, reason, local, origin, token }: EventHead, row: EventRow): EntryChanged {
-  const [key, at, seq, place] = row
+  const [key, at, seq, localSeq] = row
   const event = {
     kind: 'change' as const,
     space,
@@ -17,7 +17,7 @@ export function eventOf({ space, type, agent, reason, local, origin, token }: Ev
     dot: { origin: origin as OriginId, seq },
     local,
     conflict: false,
-    token: `${token}${place}.${origin}-${seq.toString(36)}`,
+    token: `${token}${localSeq}.${origin}-${seq.toString(36)}`,
   }
   return row.length > 4 ? { ...event, value: row[4] } : event
 }

@@ -1,4 +1,4 @@
-/** What the client exports in every runtime, beside `connect`. */
+/** The client's exports in every runtime, other than `connect`. */
 export type { ConnectOptions, SkeinClient } from './client.ts'
 export type { ClientConflicts, ConflictWatch } from './client-conflicts.ts'
 export type { ClientEvent } from './reconnecting-session.ts'

@@ -1,16 +1,16 @@
 /**
- * Prepares values for JSON. JSON would silently change some of them (NaN into null, bytes into an object of numbers). They are
- * refused, as a node in this process would refuse them.
+ * Checks that a value survives JSON encoding. Values that JSON would silently change (NaN into null, bytes into an
+ * object of numbers) are rejected, as an embedded node would reject them.
  */
 import { SkeinError } from '../../src/base/errors.ts'
 import { limits } from '../../src/base/limits.ts'
-import { located } from '../../src/base/located.ts'
+import { withValuePath } from '../../src/base/located.ts'
 
 export function checkJson(value: unknown): void {
   try {
     check(value)
   } catch (error) {
-    throw located(error, value, check)
+    throw withValuePath(error, value, check)
   }
 }
 

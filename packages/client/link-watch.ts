@@ -1,26 +1,26 @@
 /**
- * The base of watches that continue across connections: a queue between a session, which fills it, and a reader. Subclasses
- * define what to ask the node on each new connection, and how to treat a slow reader.
+ * The base class of watches that survive reconnection: a queue that the session fills and a reader drains. Subclasses
+ * define the request to send on each new connection, and how to handle a slow reader.
  */
 import type { SkeinError } from '../../src/base/errors.ts'
 import { EventReader } from '../../src/base/waiting/event-reader.ts'
 import { keepAlive, type Timer } from '../../src/base/waiting/timers.ts'
-import type { RequestOutcome, What } from './requests.ts'
+import type { RequestOutcome, RequestKind } from './requests.ts'
 
 /** The parts of a session that a watch uses. */
 export interface WatchHost {
-  addWatch(watch: Watching): void
-  removeWatch(watch: Watching): void
-  beginWatch(watch: Watching, message: Readonly<Record<string, unknown>>): number
+  addWatch(watch: WatchListener): void
+  removeWatch(watch: WatchListener): void
+  beginWatch(watch: WatchListener, message: Readonly<Record<string, unknown>>): number
   endWatch(id: number): void
   reading(isReading: boolean): void
-  ask(message: Readonly<Record<string, unknown>>, what: What): Promise<unknown>
+  ask(message: Readonly<Record<string, unknown>>, what: RequestKind): Promise<unknown>
   /** Resolves when another request would be accepted, after `busy`. */
   room(): Promise<void>
 }
 
-/** The session's calls to a watch. */
-export interface Watching {
+/** The callbacks through which a session drives a watch. */
+export interface WatchListener {
   up(): void
   down(): void
   begun(id: number, outcome: RequestOutcome): void
@@ -30,16 +30,16 @@ export interface Watching {
   close(): void
 }
 
-/** How often to ask the node for a space that it does not have yet. A guess. */
-const lookAgainMs = 250
+/** Retry interval for watching a space that the node does not have yet. Untuned. */
+const missingSpaceRetryMs = 250
 
-export abstract class LinkWatch<Event> extends EventReader<Event> implements Watching {
+export abstract class LinkWatch<Event> extends EventReader<Event> implements WatchListener {
   readonly #host: WatchHost
   /** The watch's id on this connection. */
   #id: number | undefined = undefined
   #isUp = false
-  /** Asks again for a space that does not exist yet. */
-  #looking: Timer | undefined = undefined
+  /** Timer for retrying while the space does not exist. */
+  #retryTimer: Timer | undefined = undefined
   readonly #begun: PromiseWithResolvers<void> = Promise.withResolvers<void>()
 
   constructor(host: WatchHost, signal: AbortSignal | undefined) {
@@ -48,13 +48,16 @@ export abstract class LinkWatch<Event> extends EventReader<Event> implements Wat
     this.#begun.promise.catch(() => undefined)
   }
 
-  /** Call this at the end of the constructor: from then on the session calls the watch. */
+  /**
+   * Registers the watch with the session. Call it at the end of the constructor, since callbacks may follow
+   * immediately.
+   */
   protected override begin(): void {
     this.#host.addWatch(this)
     super.begin()
   }
 
-  /** Resolves once the node watches. Every later change is reported. */
+  /** Resolves once the node has started the watch. Every later change is reported. */
   get ready(): Promise<void> {
     return this.#begun.promise
   }
@@ -69,11 +72,11 @@ export abstract class LinkWatch<Event> extends EventReader<Event> implements Wat
 
   /** The request that starts the watch. Undefined while the watch is paused. */
   protected abstract question(): Readonly<Record<string, unknown>> | undefined
-  /** The node has answered that it watches. */
-  protected started(_answer: unknown): void {}
-  /** The connection was lost after the watch was requested, and perhaps before the answer. */
+  /** Called when the node confirms the watch. */
+  protected started(_response: unknown): void {}
+  /** Called when the connection is lost after the watch was requested, whether or not it had been confirmed. */
   protected interrupted(): void {}
-  /** The space does not exist yet, or not at the node that answers now. */
+  /** Called when the space does not exist yet, or not on the currently connected node. */
   protected missing(): void {}
   abstract told(event: unknown): void
 
@@ -86,12 +89,12 @@ export abstract class LinkWatch<Event> extends EventReader<Event> implements Wat
     this.#isUp = false
     if (this.#id !== undefined) this.interrupted()
     this.#id = undefined
-    clearTimeout(this.#looking)
+    clearTimeout(this.#retryTimer)
   }
 
   protected ask(): void {
-    const question = this.#isUp && !this.isOver ? this.question() : undefined
-    if (question !== undefined) this.#id = this.#host.beginWatch(this, question)
+    const request = this.#isUp && !this.isOver ? this.question() : undefined
+    if (request !== undefined) this.#id = this.#host.beginWatch(this, request)
   }
 
   begun(id: number, outcome: RequestOutcome): void {
@@ -103,8 +106,8 @@ export abstract class LinkWatch<Event> extends EventReader<Event> implements Wat
     this.#id = undefined
     if (outcome.error.code !== 'not_found') return this.fail(outcome.error)
     this.missing()
-    this.#looking = setTimeout(() => this.ask(), lookAgainMs)
-    keepAlive(this.#looking, false)
+    this.#retryTimer = setTimeout(() => this.ask(), missingSpaceRetryMs)
+    keepAlive(this.#retryTimer, false)
   }
 
   ended(how: string, error: SkeinError | undefined): void {
@@ -127,7 +130,7 @@ export abstract class LinkWatch<Event> extends EventReader<Event> implements Wat
   /** Ends the watch: with an error, or because it was closed. */
   override fail(error: SkeinError | undefined): void {
     if (this.isOver) return
-    clearTimeout(this.#looking)
+    clearTimeout(this.#retryTimer)
     this.#host.removeWatch(this)
     if (error === undefined) this.#begun.resolve()
     else this.#begun.reject(error)

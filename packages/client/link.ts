@@ -1,12 +1,12 @@
 /**
- * One connection to a node's stream (docs/reference/stream.md), from dialling to its end. It sends and receives frames, and
+ * One connection to a node's stream (docs/reference/stream.md), from dial to close. It sends and receives frames, and
  * reports why it ended. State that outlives a connection belongs to the session.
  *
  * The runtime provides the WebSocket: see node.ts and web.ts.
  */
 import { SkeinError, errorTable, type ErrorCode } from '../../src/base/errors.ts'
 import { limits } from '../../src/base/limits.ts'
-import { fieldsIn, jsonIn } from '../../src/base/value.ts'
+import { asFields, tryParseJson } from '../../src/base/value.ts'
 import type { EventRow, EventHead } from '../../src/service/event-rows.ts'
 import { keepAlive, type Timer } from '../../src/base/waiting/timers.ts'
 
@@ -24,7 +24,7 @@ export interface ServerMessage {
   readonly problem?: ReceivedProblem
   readonly watch?: number
   readonly event?: unknown
-  /** Changes that have `like` in common. */
+  /** The fields shared by all changes in `rows`. */
   readonly like?: EventHead
   readonly rows?: readonly EventRow[]
   readonly end?: string
@@ -44,7 +44,7 @@ interface LinkHandlers {
   ended(error: SkeinError): void
 }
 
-/** How a runtime carries the stream. */
+/** The runtime's WebSocket, as the link uses it. */
 interface Socket {
   readonly bufferedAmount: number
   send(text: string, sent: () => void): void
@@ -56,9 +56,9 @@ interface Socket {
 interface SocketHandlers {
   /** Undefined for a binary frame. */
   received(text: string | undefined): void
-  /** The other end has shown that it lives. */
+  /** Called on any traffic that proves the peer alive, such as a ping. */
   heard(): void
-  /** The node answered with HTTP instead of a stream. */
+  /** The node sent an HTTP response instead of upgrading to a stream. */
   refused(status: number, body: string): void
   failed(error: Error): void
   closed(code: number, reason: string): void
@@ -67,35 +67,35 @@ interface SocketHandlers {
 /** Opens the stream at a target. */
 export type Dial = (target: Target, token: string | undefined, timeoutMs: number, handlers: SocketHandlers) => Socket
 
-/** The server pings every 15 s. After two silent intervals it counts as gone. */
-const silentMs = 30_000
-/** From RFC 6455. */
-const notAllowed = 1008
+/** The server pings every 15 s, and is considered lost after two intervals without traffic. */
+const idleTimeoutMs = 30_000
+/** The WebSocket close code for a policy violation (RFC 6455). */
+const policyViolation = 1008
 
 export class Link {
   readonly #socket: Socket
   readonly #handlers: LinkHandlers
-  readonly #where: string
+  readonly #address: string
   #isEnded = false
-  #heardMs: number = performance.now()
+  #lastReceivedMs: number = performance.now()
   readonly #watchdog: Timer
 
   constructor(dial: Dial, target: Target, token: string | undefined, timeoutMs: number, handlers: LinkHandlers) {
     this.#handlers = handlers
-    this.#where = textOf(target)
+    this.#address = textOf(target)
     this.#socket = dial(target, token, timeoutMs, {
       received: (text) => this.#received(text),
-      heard: () => (this.#heardMs = performance.now()),
-      refused: (status, body) => this.#end(this.#refusal(body, status)),
+      heard: () => (this.#lastReceivedMs = performance.now()),
+      refused: (status, body) => this.#end(this.#rejection(body, status)),
       failed: (error) => this.#end(this.#unreachable(error)),
       closed: (code, reason) => {
-        const isRefused = code === notAllowed && isCode(reason)
-        this.#end(isRefused ? new SkeinError(reason, `${this.#where} ended the stream: ${reason}`) : this.#lost())
+        const isRejected = code === policyViolation && isCode(reason)
+        this.#end(isRejected ? new SkeinError(reason, `${this.#address} ended the stream: ${reason}`) : this.#lost())
       },
     })
     this.#watchdog = setInterval(() => {
-      if (performance.now() - this.#heardMs > silentMs) this.#end(this.#lost())
-    }, silentMs / 3)
+      if (performance.now() - this.#lastReceivedMs > idleTimeoutMs) this.#end(this.#lost())
+    }, idleTimeoutMs / 3)
     keepAlive(this.#watchdog, false)
   }
 
@@ -110,7 +110,7 @@ export class Link {
     return this.#socket.bufferedAmount > limits.clientFrameCharacters
   }
 
-  /** Is anybody waiting for an answer? If not, the open connection does not keep the process alive. */
+  /** Sets whether a response is awaited. If none is, the open connection does not keep the process alive. */
   want(isWanted: boolean): void {
     this.#socket.want(isWanted)
   }
@@ -123,17 +123,17 @@ export class Link {
 
   #received(text: string | undefined): void {
     if (this.#isEnded) return
-    this.#heardMs = performance.now()
-    const messages = text === undefined ? undefined : jsonIn(text)
-    if (!Array.isArray(messages) || !messages.every((one) => typeof one === 'object' && one !== null)) {
-      const what = `${this.#where} does not answer like a node: connect to its HTTP port, 7401 by default`
-      this.#end(new SkeinError('peer_refused', what))
+    this.#lastReceivedMs = performance.now()
+    const messages = text === undefined ? undefined : tryParseJson(text)
+    if (!Array.isArray(messages) || !messages.every((message) => typeof message === 'object' && message !== null)) {
+      const description = `${this.#address} does not answer like a node: connect to its HTTP port, 7401 by default`
+      this.#end(new SkeinError('peer_refused', description))
       return
     }
     this.#handlers.said(messages as readonly ServerMessage[])
   }
 
-  /** The session then closes the link. */
+  /** Reports the end to the session, which then closes the link. */
   #end(error: SkeinError): void {
     if (this.#isEnded) return
     this.#isEnded = true
@@ -142,24 +142,24 @@ export class Link {
   }
 
   #lost(): SkeinError {
-    return new SkeinError('peer_lost', `the stream of ${this.#where} ended`, { node: this.#where })
+    return new SkeinError('peer_lost', `the stream of ${this.#address} ended`, { node: this.#address })
   }
 
   #unreachable(cause: Error): SkeinError {
     return new SkeinError(
       'peer_unreachable',
-      `the node at ${this.#where} cannot be reached: ${cause.message}`,
-      { node: this.#where },
+      `the node at ${this.#address} cannot be reached: ${cause.message}`,
+      { node: this.#address },
       cause,
     )
   }
 
-  #refusal(text: string, status: number): SkeinError {
-    const problem: ReceivedProblem = fieldsIn(jsonIn(text))
+  #rejection(text: string, status: number): SkeinError {
+    const problem: ReceivedProblem = asFields(tryParseJson(text))
     if (isCode(problem.code)) return errorOf(problem)
     return new SkeinError(
       'peer_refused',
-      `${this.#where} answers with status ${status}, which is not the answer of a node`,
+      `${this.#address} answers with status ${status}, which is not the answer of a node`,
     )
   }
 }
@@ -168,26 +168,27 @@ function isCode(code: unknown): code is ErrorCode {
   return typeof code === 'string' && Object.hasOwn(errorTable, code)
 }
 
-/** The server's error, as the same call would throw it in the server's process. */
+/** Converts a server's error to the `SkeinError` that the same call would throw in the server's process. */
 export function errorOf({ code, detail, details }: ReceivedProblem): SkeinError {
   const message = typeof detail === 'string' ? detail : String(code)
-  const more = typeof details === 'object' && details !== null ? (details as Readonly<Record<string, unknown>>) : {}
-  // A code of a later version, or the server's own `internal`. The outcome of the request is unknown.
+  const fields = typeof details === 'object' && details !== null ? (details as Readonly<Record<string, unknown>>) : {}
+  // An unknown code comes from a newer version, or is the server's own `internal`. The outcome of the request is then
+  // unknown.
   return isCode(code)
-    ? new SkeinError(code, message, more)
-    : new SkeinError('unanswered', `the node failed (${String(code)}): ${message}`, more)
+    ? new SkeinError(code, message, fields)
+    : new SkeinError('unanswered', `the node failed (${String(code)}): ${message}`, fields)
 }
 
 function textOf(target: Target): string {
   return target.kind === 'file' ? `unix:${target.path}` : target.url.replace(/^ws/, 'http').replace(/\/v1\/stream$/, '')
 }
 
-/** `http://host:port`, `https:`, `ws:`, `wss:`, or `unix:/path/of/node.sock`. */
+/** Parses a node address: `http://host:port`, `https:`, `ws:`, `wss:`, or `unix:/path/of/node.sock`. */
 export function targetOf(address: string): Target {
   const path = /^unix:(?:\/\/)?(.+)$/.exec(address)?.[1]
   if (path !== undefined) return { kind: 'file', path }
-  const written = /^\w+:\/\//.test(address) ? address : `http://${address}`
-  const url = URL.canParse(written) ? new URL(written) : undefined
+  const withScheme = /^\w+:\/\//.test(address) ? address : `http://${address}`
+  const url = URL.canParse(withScheme) ? new URL(withScheme) : undefined
   if (url === undefined || !/^(https?|wss?):$/.test(url.protocol)) {
     throw new SkeinError('invalid_address', `${address} is not the address of a node, such as http://127.0.0.1:7401`)
   }

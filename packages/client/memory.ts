@@ -1,8 +1,8 @@
-/** The common memory of the agents in a space. */
+/** The client API for the memory that the agents of a space share. */
 import { checkOptions } from '../../src/base/options.ts'
-import { groupsOf } from '../../src/base/groups.ts'
+import { splitIntoRequests } from '../../src/base/groups.ts'
 import { randomId } from '../../src/base/waiting/random-id.ts'
-import type { AnswerOf, ArgumentsOf } from '../../src/service/calls.ts'
+import type { ResponseOf, ArgumentsOf } from '../../src/service/calls.ts'
 import { call } from './call.ts'
 import { checkJson } from './json.ts'
 import type { RemoteSpaceAccess } from './space-access.ts'
@@ -10,16 +10,16 @@ import type { RemoteSpaceAccess } from './space-access.ts'
 type MemoryChanges = Pick<ArgumentsOf<'changeMemories'>, 'memories' | 'remove'>
 type NewMemory = NonNullable<MemoryChanges['memories']>[number]
 
-export interface ShownMemory extends Omit<AnswerOf<'memories'>['memories'][number], 'score'> {}
+export interface ShownMemory extends Omit<ResponseOf<'memories'>['memories'][number], 'score'> {}
 
-export interface FoundMemories extends Omit<AnswerOf<'searchMemories'>, 'memories'> {
+export interface FoundMemories extends Omit<ResponseOf<'searchMemories'>, 'memories'> {
   readonly memories: readonly (ShownMemory & { readonly score: number })[]
 }
 
 export interface ClientMemoryOptions {
-  /** Why it is written. The reason stays with the memory, and the history shows it. */
+  /** The reason for the write. It is stored with the memory and shown in its history. */
   readonly reason?: string
-  /** Forget it after this time. */
+  /** The memory expires after this time. */
   readonly ttlMs?: number
   readonly signal?: AbortSignal
 }
@@ -35,13 +35,13 @@ export interface AddMemoryOptions extends ClientMemoryOptions {
 
 export interface AddedMemory {
   readonly id: string
-  /** False if the memory was there already. */
+  /** False if the memory already existed. */
   readonly isNew: boolean
-  /** False if searches do not find it, because the index of the node has no room for more of this writer. */
+  /** False if the memory is not searchable, because this writer's share of the node's index is full. */
   readonly isFound?: boolean
 }
 
-/** Every call resolves once its change is as durable as the space asks for. */
+/** Every write resolves once it has reached the durability configured for the space. */
 export class ClientMemory {
   readonly #access: RemoteSpaceAccess
 
@@ -50,24 +50,25 @@ export class ClientMemory {
     this.#access = access
   }
 
-  /** Adds a fact. The same fact about the same subject is one memory, whoever adds it. */
+  /** Adds a fact. The same fact about the same subject is deduplicated, regardless of its writer. */
   async add(text: string, options: AddMemoryOptions): Promise<AddedMemory> {
-    const known = ['about', 'to', 'replaces', 'reason', 'ttlMs', 'signal'] as const
-    const { about, to, replaces, ...rest } = checkOptions(options, known)
+    const allowed = ['about', 'to', 'replaces', 'reason', 'ttlMs', 'signal'] as const
+    const { about, to, replaces, ...rest } = checkOptions(options, allowed)
     return this.#write(
       { text, about, ...(to !== undefined && { to }), ...(replaces !== undefined && { replaces }) },
       rest,
     )
   }
 
-  /** Adds any number of facts and values, in few transactions. */
+  /** Adds any number of facts and values, batched into few transactions. */
   async addAll(memories: Iterable<NewMemory>, options: ClientMemoryOptions = {}): Promise<readonly AddedMemory[]> {
     const added: AddedMemory[] = []
-    for (const some of groupsOf(memories)) added.push(...(await this.change({ memories: some }, options)).memories)
+    for (const batch of splitIntoRequests(memories))
+      added.push(...(await this.change({ memories: batch }, options)).memories)
     return added
   }
 
-  /** Keeps one value under a name. Writers of different fields do not overwrite each other. */
+  /** Stores a value under a key. Concurrent writers of different fields do not overwrite each other. */
   async set(
     about: string,
     key: string,
@@ -77,7 +78,10 @@ export class ClientMemory {
     return this.#write({ about, key, value }, checkOptions(options, ['reason', 'ttlMs', 'signal']))
   }
 
-  /** The memories that fit a question best, the best first. `about` limits it to a subject and those below. */
+  /**
+   * Returns the memories that best match a query, best first. `about` restricts the search to a subject and its
+   * descendants.
+   */
   async search(
     query: string,
     options: { readonly about?: string; readonly limit?: number; readonly signal?: AbortSignal } = {},
@@ -86,11 +90,14 @@ export class ClientMemory {
     return (await this.#access.ask('searchMemories', { query, ...rest }, signal))?.memories ?? []
   }
 
-  /** All memories, those about one subject together. `about` limits it to a subject and those below, and `key` to what was set under that name. */
+  /**
+   * Lists memories, grouped by subject. `about` restricts the list to a subject and its descendants, and `key` to
+   * values set under that key.
+   */
   async *list(
     options: {
       readonly about?: string
-      /** Leaves out the subjects below. */
+      /** Excludes descendant subjects. */
       readonly isExact?: boolean
       readonly key?: string
       readonly signal?: AbortSignal
@@ -100,24 +107,24 @@ export class ClientMemory {
     for await (const { memories } of this.#access.pages('memories', rest, signal)) yield* memories
   }
 
-  /** Returns whether the memory was there. */
+  /** Removes a memory, and returns whether it existed. */
   async remove(id: string, options: Omit<ClientMemoryOptions, 'ttlMs'> = {}): Promise<boolean> {
     const { removed } = await this.change({ remove: [id] }, checkOptions(options, ['reason', 'signal']))
     return removed[0]?.wasThere === true
   }
 
-  /** @internal Several changes in one transaction. */
+  /** @internal Applies several changes in one transaction. */
   async change(
     changes: MemoryChanges,
     { signal, ...rest }: ClientMemoryOptions = {},
-  ): Promise<AnswerOf<'changeMemories'>['result']> {
+  ): Promise<ResponseOf<'changeMemories'>['result']> {
     checkJson(changes)
     const { session, space, settings } = this.#access
-    const { signal: usual, ...others } = settings
+    const { signal: defaultSignal, ...others } = settings
     const args = { space, ...others, ...changes, ...rest, idempotencyKey: randomId() }
     for (;;) {
-      const { durable, result } = await call(session, 'changeMemories', args, signal ?? usual)
-      // Otherwise the disk takes long. The node knows the request, and waits again.
+      const { durable, result } = await call(session, 'changeMemories', args, signal ?? defaultSignal)
+      // If the disk is slow, retry: the node recognizes the idempotency key and resumes waiting.
       if (durable || settings.durability === 'memory') return result
     }
   }

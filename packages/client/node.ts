@@ -1,4 +1,6 @@
-/** The client in Node.js. It uses `ws`, since Node's own WebSocket accepts neither a socket file nor headers. */
+/**
+ * The client for Node.js. It uses `ws`, because Node's own WebSocket supports neither Unix sockets nor custom headers.
+ */
 import { connect as connectSocket, isIP, type Socket as NetSocket } from 'node:net'
 import { connect as connectTls } from 'node:tls'
 import { WebSocket } from 'ws'
@@ -6,9 +8,12 @@ import { limits, streamProtocol } from '../../src/base/limits.ts'
 import { connectOver, type ConnectOptions, type SkeinClient } from './client.ts'
 import type { Dial } from './link.ts'
 
-const refusalBytes = 65_536
+const maxErrorBodyBytes = 65_536
 
-/** Connects to a node. Resolves once the node has answered. `skein run` and the keeper name the node in the environment. */
+/**
+ * Connects to a node, and resolves once it has responded. By default the address comes from the environment, where
+ * `skein run` and the controller set it.
+ */
 export function connect(options: ConnectOptions = {}): Promise<SkeinClient> {
   if (options.node !== undefined) return connectOver(dialFromNode, options)
   const { SKEIN_NODE: node, SKEIN_TOKEN: token, SKEIN_AGENT: agent } = process.env
@@ -25,7 +30,7 @@ export const dialFromNode: Dial = (target, token, timeoutMs, handlers) => {
   let isWanted = true
   const open = (options: object): NetSocket => {
     if (target.kind === 'file') socket = connectSocket({ path: target.path })
-    else if (target.url.startsWith('wss:')) socket = connectTls({ ...options, servername: nameIn(target.url) })
+    else if (target.url.startsWith('wss:')) socket = connectTls({ ...options, servername: serverNameOf(target.url) })
     else socket = connectSocket(options as { port: number })
     if (!isWanted) socket.unref()
     return socket
@@ -43,9 +48,9 @@ export const dialFromNode: Dial = (target, token, timeoutMs, handlers) => {
   web.on('unexpected-response', (_request, response) => {
     let text = ''
     response.setEncoding('utf8')
-    response.on('data', (piece: string) => {
-      text += piece
-      if (text.length > refusalBytes) response.destroy()
+    response.on('data', (chunk: string) => {
+      text += chunk
+      if (text.length > maxErrorBodyBytes) response.destroy()
     })
     response.on('close', () => handlers.refused(response.statusCode ?? 0, text))
   })
@@ -65,14 +70,14 @@ export const dialFromNode: Dial = (target, token, timeoutMs, handlers) => {
     close() {
       if (web.readyState !== WebSocket.OPEN) return web.terminate()
       web.close()
-      // A server that does not answer the close frame must not delay the process.
+      // A server that ignores the close frame must not delay process exit.
       setTimeout(() => web.terminate(), 1000).unref()
     },
   }
 }
 
-/** The server name for TLS, by which a server selects its certificate. IP addresses are not sent. */
-function nameIn(url: string): string {
+/** Returns the TLS server name (SNI) for a URL. IP addresses are not sent. */
+function serverNameOf(url: string): string {
   const { hostname } = new URL(url)
   return isIP(hostname.replace(/^\[|\]$/g, '')) === 0 ? hostname : ''
 }

@@ -1,111 +1,114 @@
 /**
- * Writes that wait for the node, with their outcomes. One request carries a single write, a transaction, or a group of writes to
- * single entries. Each of them has a receipt, which learns the outcome here.
+ * Tracks writes that await the node's response. One request carries a single write, a transaction, or a group of
+ * single-entry writes. Each write has a receipt, which reads its outcome from here.
  */
 import type { SkeinError } from '../../src/base/errors.ts'
-import type { WriteAnswer as Answer, Transacted } from '../../src/service/writes.ts'
-import type { GroupAnswer, GroupRow } from '../../src/service/write-groups.ts'
+import type { WriteOutcome as Answer, TransactResult } from '../../src/service/writes.ts'
+import type { GroupResponse, GroupRow } from '../../src/service/write-groups.ts'
 import { errorOf } from './link.ts'
 import { ClientReceipt } from './receipt.ts'
 import type { NewRequest, RequestOutcome } from './requests.ts'
 import type { Session } from './reconnecting-session.ts'
 
-export interface ReceivedAnswer extends Answer, Partial<Pick<Transacted, 'results' | 'entries'>> {
-  /** For the decision of a conflict: the space that the conflict is in. */
+export interface WriteResponse extends Answer, Partial<Pick<TransactResult, 'results' | 'entries'>> {
+  /** For an action on a conflict: the space of that conflict. */
   readonly space?: string
 }
 
-/** The subject of a write, for the report of a failure that nobody looks at. */
-export interface About {
+/** Identifies a write in the report of an unobserved failure. */
+export interface WriteSubject {
   /** Empty for a conflict whose space the caller did not name. */
   readonly space: string
   readonly key: string | undefined
   readonly conflict?: string
 }
 
-/** The answer to a write that changed nothing. */
-const unchanged: ReceivedAnswer = { version: '', durable: true, changed: false }
+/** The response to a write that changed nothing. */
+const unchanged: WriteResponse = { version: '', durable: true, changed: false }
 
-export abstract class PendingWrites<Whole extends { readonly durable: boolean } = { readonly durable: boolean }> {
+export abstract class PendingWrites<Reply extends { readonly durable: boolean } = { readonly durable: boolean }> {
   readonly session: Session
   #receipts: ClientReceipt<unknown>[] = []
-  #answer: Whole | undefined
-  /** Why there is no answer. After an answer: why it is unknown whether the writes are stored. */
+  #response: Reply | undefined
+  /** Why there is no response or, if there was one, why the durability of the writes is unknown. */
   #error: SkeinError | undefined
-  #isOver = false
-  #answered: PromiseWithResolvers<void> | undefined
+  #isSettled = false
+  #responded: PromiseWithResolvers<void> | undefined
 
   constructor(session: Session) {
     this.session = session
   }
 
-  /** Asks whether the writes are stored by now. They keep their numbers, so the node does not repeat them. */
+  /**
+   * Resends the request to learn whether the writes are durable yet. They keep their sequence numbers, so the node does
+   * not apply them twice.
+   */
   protected abstract askAgain(): void
-  protected abstract errorIn(answer: Whole, at: number): SkeinError | undefined
-  protected abstract answerIn(answer: Whole, at: number): ReceivedAnswer
-  abstract about(at: number): About
+  protected abstract errorIn(response: Reply, index: number): SkeinError | undefined
+  protected abstract answerIn(response: Reply, index: number): WriteResponse
+  abstract about(index: number): WriteSubject
 
-  /** Tells the receipt when the writes are over. */
+  /** Registers a receipt to be notified when its write settles. */
   tell(receipt: ClientReceipt<unknown>): void {
     this.#receipts.push(receipt)
   }
 
-  /** Are all writes stored or refused, or has the request failed? */
+  /** True once every write is durable or rejected, or the request has failed. */
   protected get areOver(): boolean {
-    return this.#isOver
+    return this.#isSettled
   }
 
-  /** Is the write stored, or has it failed? A refused one does not wait until the others are stored. */
-  isOver(at: number): boolean {
-    return this.#isOver || this.refusalOf(at) !== undefined
+  /** Reports whether the write is durable or has failed. A rejected write settles without waiting for the others. */
+  isOver(index: number): boolean {
+    return this.#isSettled || this.refusalOf(index) !== undefined
   }
 
   settle(outcome: RequestOutcome): void {
     if (outcome.kind === 'failed') this.#error = outcome.error
-    else this.#answer = outcome.ok as Whole
-    this.#answered?.resolve()
-    this.#isOver = this.#error !== undefined || this.#answer?.durable !== false
+    else this.#response = outcome.ok as Reply
+    this.#responded?.resolve()
+    this.#isSettled = this.#error !== undefined || this.#response?.durable !== false
     const receipts = this.#receipts
-    this.#receipts = this.#isOver ? [] : receipts.filter((receipt) => !receipt.isOver)
+    this.#receipts = this.#isSettled ? [] : receipts.filter((receipt) => !receipt.isOver)
     for (const receipt of receipts) if (receipt.isOver) receipt.over()
-    if (!this.#isOver) this.askAgain()
+    if (!this.#isSettled) this.askAgain()
   }
 
-  /** Why the node did not carry out this write. */
-  refusalOf(at: number): SkeinError | undefined {
-    return this.#answer === undefined ? this.#error : this.errorIn(this.#answer, at)
+  /** Returns the reason why the node did not apply this write, if any. */
+  refusalOf(index: number): SkeinError | undefined {
+    return this.#response === undefined ? this.#error : this.errorIn(this.#response, index)
   }
 
-  /** Tells the program of a refused write whose receipt it does not look at. */
-  reportRefusal(at: number): void {
-    const error = this.refusalOf(at)
-    if (error !== undefined) this.session.tell({ kind: 'unseen', error, ...this.about(at) })
+  /** Reports a rejected write whose receipt the application does not observe. */
+  reportRefusal(index: number): void {
+    const error = this.refusalOf(index)
+    if (error !== undefined) this.session.tell({ kind: 'unseen', error, ...this.about(index) })
   }
 
-  /** Why this write is not stored, or may not be. */
-  failureOf(at: number): SkeinError | undefined {
-    return this.refusalOf(at) ?? this.#error
+  /** Returns the reason why this write is not, or may not be, durable. */
+  failureOf(index: number): SkeinError | undefined {
+    return this.refusalOf(index) ?? this.#error
   }
 
-  async answerTo(at: number): Promise<ReceivedAnswer> {
-    if (this.#answer === undefined && this.#error === undefined) {
-      await (this.#answered ??= Promise.withResolvers<void>()).promise
+  async answerTo(index: number): Promise<WriteResponse> {
+    if (this.#response === undefined && this.#error === undefined) {
+      await (this.#responded ??= Promise.withResolvers<void>()).promise
     }
-    const refusal = this.refusalOf(at)
-    if (refusal !== undefined) throw refusal
-    return this.answerIn(this.#answer as Whole, at)
+    const rejection = this.refusalOf(index)
+    if (rejection !== undefined) throw rejection
+    return this.answerIn(this.#response as Reply, index)
   }
 }
 
-/** A request with one outcome: a single write, a transaction, a decision. */
-export class PendingWrite extends PendingWrites<ReceivedAnswer> {
-  readonly #about: About
+/** A request with a single outcome: one write, a transaction or a decision. */
+export class PendingWrite extends PendingWrites<WriteResponse> {
+  readonly #subject: WriteSubject
   #request: Readonly<Record<string, unknown>> = {}
   #signal: AbortSignal | undefined
 
-  constructor(session: Session, about: About) {
+  constructor(session: Session, subject: WriteSubject) {
     super(session)
-    this.#about = about
+    this.#subject = subject
   }
 
   /** Throws `busy` or `closed` if the write cannot be sent. */
@@ -116,7 +119,7 @@ export class PendingWrite extends PendingWrites<ReceivedAnswer> {
     this.askAgain()
   }
 
-  /** There was nothing to send. */
+  /** Settles the write as a no-op, without sending anything. */
   endUnchanged(): void {
     this.settle({ kind: 'ok', ok: unchanged })
   }
@@ -135,32 +138,32 @@ export class PendingWrite extends PendingWrites<ReceivedAnswer> {
     return undefined
   }
 
-  protected override answerIn(answer: ReceivedAnswer): ReceivedAnswer {
-    return answer
+  protected override answerIn(response: WriteResponse): WriteResponse {
+    return response
   }
 
-  override about(): About {
-    return this.#about
+  override about(): WriteSubject {
+    return this.#subject
   }
 }
 
 /**
- * Writes to single entries that gather while the program goes on. They are encoded, sent, answered and confirmed as a whole. Each has a
- * number of its own.
+ * A batch of single-entry writes that accumulate while the application keeps running. The batch is encoded, sent,
+ * acknowledged and confirmed as a unit, but each write has its own sequence number.
  */
-export class WriteGroup extends PendingWrites<GroupAnswer> {
-  /** What all writes have in common, as JSON: the space and the settings. */
+export class WriteGroup extends PendingWrites<GroupResponse> {
+  /** The JSON fields shared by all writes: the space and the settings. */
   readonly head: string
   readonly id: number
-  /** The number of the first write. Those of the others follow. */
+  /** Sequence number of the first write. The others are consecutive. */
   readonly first: number
-  /** As JSON. The node may be asked again until all are stored. */
+  /** The rows as JSON, retained until all writes are durable because the request may be resent. */
   #rows = ''
   count = 0
-  /** Characters of all rows. */
+  /** Total length of the rows. */
   characters = 0
-  /** By the places of the refused writes. */
-  readonly #refusals = new Map<number, SkeinError>()
+  /** Errors of the rejected writes, by index. */
+  readonly #rejections = new Map<number, SkeinError>()
 
   constructor(session: Session, head: string, id: number, first: number) {
     super(session)
@@ -176,13 +179,16 @@ export class WriteGroup extends PendingWrites<GroupAnswer> {
   }
 
   get hasRefusals(): boolean {
-    return this.#refusals.size > 0
+    return this.#rejections.size > 0
   }
 
-  /** One request for all writes. The node could carry out a refused one now, so a row that no node accepts takes its place. */
+  /**
+   * Builds the request for all writes. On a resend the node might accept a write that it rejected before, so such a
+   * write is replaced by a row that is always invalid.
+   */
   request(id: number): NewRequest {
     const rows = this.hasRefusals
-      ? JSON.stringify(this.#parsed.map((row, at) => (this.#refusals.has(at) ? ['', '', '', {}] : row)))
+      ? JSON.stringify(this.#parsed.map((row, index) => (this.#rejections.has(index) ? ['', '', '', {}] : row)))
       : `[${this.#rows}]`
     const text = `{"id":${id},"do":"ops",${this.head},"once":${this.first},"rows":${rows}}`
     return { id, text, what: 'write', settle: (outcome) => this.settle(outcome), write: this.first, group: this }
@@ -193,9 +199,9 @@ export class WriteGroup extends PendingWrites<GroupAnswer> {
   }
 
   override settle(outcome: RequestOutcome): void {
-    const refusals = outcome.kind === 'ok' ? refusedIn(outcome.ok) : []
-    // The first reason counts: see `request`.
-    for (const [at, error] of refusals) if (!this.#refusals.has(at)) this.#refusals.set(at, error)
+    const rejections = outcome.kind === 'ok' ? rejectedWritesOf(outcome.ok) : []
+    // Keep the original error, not that of the placeholder row: see `request`.
+    for (const [index, error] of rejections) if (!this.#rejections.has(index)) this.#rejections.set(index, error)
     super.settle(outcome)
     if (this.areOver) this.#rows = ''
   }
@@ -204,40 +210,42 @@ export class WriteGroup extends PendingWrites<GroupAnswer> {
     this.session.askAgain((id) => this.request(id))
   }
 
-  protected override errorIn(_: GroupAnswer, at: number): SkeinError | undefined {
-    return this.#refusals.get(at)
+  protected override errorIn(_: GroupResponse, index: number): SkeinError | undefined {
+    return this.#rejections.get(index)
   }
 
-  protected override answerIn(answer: GroupAnswer, at: number): ReceivedAnswer {
-    const { others, durable, origin, seq, digests } = answer as EarlierAnswer
-    const other = others?.[at]
-    if (other !== undefined) return { ...(other as ReceivedAnswer), durable }
+  protected override answerIn(response: GroupResponse, index: number): WriteResponse {
+    const { others, durable, origin, seq, digests } = response as LegacyGroupResponse
+    const other = others?.[index]
+    if (other !== undefined) return { ...(other as WriteResponse), durable }
     const length = digests.length / this.count
-    const digest = digests.slice(length * at, length * (at + 1))
-    return { version: `${origin}-${(seq + at).toString(36)}~${digest}`, durable, changed: true }
+    const digest = digests.slice(length * index, length * (index + 1))
+    return { version: `${origin}-${(seq + index).toString(36)}~${digest}`, durable, changed: true }
   }
 
-  override about(at: number): About {
+  override about(index: number): WriteSubject {
     const { space } = JSON.parse(`{${this.head}}`) as { readonly space: string }
-    return { space, key: this.#parsed[at]?.[0] }
+    return { space, key: this.#parsed[index]?.[0] }
   }
 }
 
-/** A node of version 0.2 tells the versions of consecutive writes in short. */
-interface EarlierAnswer {
-  readonly others?: GroupAnswer['others']
+/** The compact form in which a version 0.2 node returns the versions of consecutive writes. */
+interface LegacyGroupResponse {
+  readonly others?: GroupResponse['others']
   readonly durable: boolean
   readonly origin: string
-  /** Of the first write. */
+  /** Sequence number of the first write's delta. */
   readonly seq: number
-  /** One after another, all of the same length. */
+  /** The digests of all writes, concatenated. All have the same length. */
   readonly digests: string
 }
 
-/** The writes that the answer to a group refuses, by their places. */
-export function refusedIn(answer: unknown): ReadonlyMap<number, SkeinError> {
-  const { others = {} } = (answer ?? {}) as Partial<GroupAnswer>
+/** Returns the errors of the writes that a group response rejects, by index. */
+export function rejectedWritesOf(response: unknown): ReadonlyMap<number, SkeinError> {
+  const { others = {} } = (response ?? {}) as Partial<GroupResponse>
   return new Map(
-    Object.entries(others).flatMap(([at, one]) => ('problem' in one ? [[Number(at), errorOf(one.problem)]] : [])),
+    Object.entries(others).flatMap(([index, outcome]) =>
+      'problem' in outcome ? [[Number(index), errorOf(outcome.problem)]] : [],
+    ),
   )
 }

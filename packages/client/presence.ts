@@ -1,6 +1,6 @@
 /**
- * Presence over a connection. After a reconnect, only `keep` shows its value again: a restarted node may have forgotten the
- * others, and their time to live goes on meanwhile. A watch starts anew on each connection, with the full list.
+ * Presence over a client connection. After a reconnect only `keep` publishes its value again: a restarted node may have
+ * lost the other values, and their TTL keeps running meanwhile. A watch restarts on each connection with the full list.
  */
 import { SkeinError } from '../../src/base/errors.ts'
 import { limits } from '../../src/base/limits.ts'
@@ -15,43 +15,43 @@ import type { Session } from './reconnecting-session.ts'
 
 export class ClientPresence {
   readonly #session: Session
-  readonly #about: { readonly space: string; readonly agent?: string }
+  readonly #scope: { readonly space: string; readonly agent?: string }
 
   constructor(session: Session, space: string, agent: string | undefined) {
     this.#session = session
-    this.#about = { space, ...(agent !== undefined && { agent }) }
+    this.#scope = { space, ...(agent !== undefined && { agent }) }
   }
 
-  /** Shows a value for this agent, and replaces its previous one. Resolves once the node has it. */
+  /** Publishes a value for this agent, replacing its previous one. Resolves once the node has it. */
   async set(value: unknown, options: ShowOptions = {}): Promise<void> {
-    await this.#show({ value, ...checkOptions(options, ['ttlMs']) })
+    await this.#publish({ value, ...checkOptions(options, ['ttlMs']) })
   }
 
   /** Withdraws this agent's value. */
   clear(): Promise<void> {
-    return this.#show({})
+    return this.#publish({})
   }
 
-  /** Shows a value and refreshes it until the signal aborts. Then withdraws it. */
+  /** Publishes a value and refreshes it until the signal aborts, then withdraws it. */
   keep(value: unknown, options: KeepOptions): Promise<void> {
-    const shown = {
-      set: (ttlMs: number, signal: AbortSignal) => this.#show({ value, ttlMs }, signal),
-      clear: (signal: AbortSignal) => this.#show({}, signal),
+    const publisher = {
+      set: (ttlMs: number, signal: AbortSignal) => this.#publish({ value, ttlMs }, signal),
+      clear: (signal: AbortSignal) => this.#publish({}, signal),
     }
-    return keepPresent(shown, options)
+    return keepPresent(publisher, options)
   }
 
-  async #show(shown: ShowOptions & { readonly value?: unknown }, signal?: AbortSignal): Promise<void> {
-    if ('value' in shown && shown.value === undefined)
+  async #publish(update: ShowOptions & { readonly value?: unknown }, signal?: AbortSignal): Promise<void> {
+    if ('value' in update && update.value === undefined)
       throw invalidOption('set takes a value; use clear() to withdraw it')
-    checkJson(shown)
-    await call(this.#session, 'show', { ...this.#about, ...shown }, signal)
+    checkJson(update)
+    await call(this.#session, 'show', { ...this.#scope, ...update }, signal)
   }
 
   /** The agents that are present, sorted by agent, then node. */
   async list(): Promise<readonly PresentAgent<unknown>[]> {
     try {
-      return (await call(this.#session, 'present', { space: this.#about.space })).present
+      return (await call(this.#session, 'present', { space: this.#scope.space })).present
     } catch (error) {
       if (error instanceof SkeinError && error.code === 'not_found') return []
       throw error
@@ -61,13 +61,13 @@ export class ClientPresence {
   /** First lists the agents that are present, then reports arrivals and departures. */
   watch(options: PresenceWatchOptions = {}): ClientPresenceWatch {
     const { signal } = checkOptions(options, ['signal'])
-    return new ClientPresenceWatch(this.#session, this.#about.space, signal)
+    return new ClientPresenceWatch(this.#session, this.#scope.space, signal)
   }
 }
 
 type Event = PresenceEvent<unknown>
 
-/** Starts anew on each connection, with the full list. */
+/** A presence watch. It restarts on each connection with the full list. */
 export class ClientPresenceWatch extends LinkWatch<Event> {
   readonly #space: string
 
@@ -84,7 +84,8 @@ export class ClientPresenceWatch extends LinkWatch<Event> {
   told(value: unknown): void {
     if (this.isOver) return
     const event = value as Event
-    // A full list replaces all earlier events. A reader that is too slow gets the full list again instead of each event.
+    // A full list supersedes all earlier events. A reader that falls behind gets a new full list instead of the
+    // individual events.
     if (event.kind === 'all') this.queue = []
     else if (this.queue.length >= limits.watchBuffer) {
       this.queue = []

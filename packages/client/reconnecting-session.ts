@@ -1,33 +1,33 @@
 /**
- * The state of a client across connections. The session redials with growing, random delays, sends the waiting requests in as
- * few frames as possible, delivers answers, and resumes watches where they were.
+ * The state of a client across connections. The session redials with jittered exponential backoff, batches queued
+ * requests into as few frames as possible, delivers responses, and resumes watches where they left off.
  *
- * No write is done twice. Writes are numbered, and the node stores its answer in the same batch as the write until the client
- * confirms it. A write that is sent again gets the stored answer. This holds only at the node that received the write. If a
- * different node answers, writes that were sent but not answered fail as `unanswered`; requests that were never sent go to the
- * new node.
+ * No write is applied twice. Writes carry sequence numbers, and the node stores each response in the same batch as the
+ * write, until the client confirms it. A resent write gets the stored response. This holds only at the node that
+ * received the write: if the client reconnects to a different node, writes that were sent but got no response fail as
+ * `unanswered`, and requests that were never sent go to the new node.
  */
 import { utf8Length } from '../../src/base/bytes.ts'
 import { SkeinError } from '../../src/base/errors.ts'
 import { limits } from '../../src/base/limits.ts'
-import { aboutEntry } from '../../src/base/located.ts'
-import { mostTimerMs } from '../../src/base/waiting/safe-within.ts'
+import { withEntryContext } from '../../src/base/located.ts'
+import { maxTimerMs } from '../../src/base/waiting/safe-within.ts'
 import { afterPromises, afterTurn, keepAlive, type Timer } from '../../src/base/waiting/timers.ts'
 import { Link, errorOf, type Dial, type ServerMessage, type Target } from './link.ts'
-import { Requests, type NewRequest, type RequestOutcome, type Request, type What } from './requests.ts'
-import { WriteGroup, refusedIn, type About } from './pending-writes.ts'
+import { Requests, type NewRequest, type RequestOutcome, type Request, type RequestKind } from './requests.ts'
+import { WriteGroup, rejectedWritesOf, type WriteSubject } from './pending-writes.ts'
 import type { ClientReceipt } from './receipt.ts'
 import { eventOf } from './event-rows.ts'
-import type { WatchHost, Watching } from './link-watch.ts'
+import type { WatchHost, WatchListener } from './link-watch.ts'
 
 export type ClientEvent =
   | { readonly kind: 'connected'; readonly node: string }
   /** The connection was lost. Requests keep waiting, and the client redials. */
   | { readonly kind: 'away'; readonly error: SkeinError }
-  | UnseenFailure
+  | UnobservedFailure
 
-/** A write failed, and nobody looks at its receipt. */
-interface UnseenFailure extends About {
+/** A write failed, and the application does not observe its receipt. */
+interface UnobservedFailure extends WriteSubject {
   readonly kind: 'unseen'
   readonly error: SkeinError
 }
@@ -48,38 +48,41 @@ export interface SessionOptions {
   random(): number
 }
 
-/** A restarted process is back in tenths of a second; a host that is gone need not be dialled all the time. Guesses. */
-const backoffFirstMs = 50
-const backoffMostMs = 1_000
-const dialMs = 10_000
-/** A request that was cancelled is answered at once. After this time, the answer is not waited for any more. A guess. */
-const cancelledMs = 2_000
-/** This many requests are sent without waiting for the end of the turn. A guess: the cost of a frame is small beside theirs. */
-const startWith = 32
+/** A restarted process is back within tenths of a second, while a dead host need not be dialled constantly. Untuned. */
+const initialBackoffMs = 50
+const maxBackoffMs = 1_000
+const dialTimeoutMs = 10_000
+/** How long to wait for the response to a cancelled request, which normally arrives immediately. Untuned. */
+const cancelTimeoutMs = 2_000
+/**
+ * Once this many requests are queued, they are sent without waiting for the end of the tick. Untuned; their cost dwarfs
+ * the overhead of a frame.
+ */
+const eagerFlushRequests = 32
 /** Leaves room for the message that identifies the session. */
-const mostBytes = limits.streamMessageBytes - 512
+const maxRequestBytes = limits.streamMessageBytes - 512
 
 export class Session implements WatchHost {
   readonly #options: SessionOptions
   readonly #requests = new Requests()
-  readonly #watches = new Set<Watching>()
+  readonly #watches = new Set<WatchListener>()
   /** Watches by their ids on this connection. */
-  readonly #watching = new Map<number, Watching>()
+  readonly #watchesById = new Map<number, WatchListener>()
   #link: Link | undefined = undefined
   #state: 'dialling' | 'connected' | 'away' | 'refused' | 'closed' = 'away'
-  /** The session refuses new requests, and waits for those it has. */
+  /** While closing, the session rejects new requests and drains those in flight. */
   #isClosing = false
   #node: string | undefined = undefined
   /** How far the node's clock is ahead of the local one. */
-  #aheadMs = 0
+  #clockOffsetMs = 0
   #failures = 0
   #redial: Timer | undefined = undefined
-  #isFlushPlanned = false
-  /** The node knows the session of this connection. */
-  #isOpenHere = false
-  #heldUntilMs = 0
+  #isFlushScheduled = false
+  /** True once the session id has been sent over the current connection. */
+  #isSessionAnnounced = false
+  #throttledUntilMs = 0
   #readers = 0
-  #lastRoom: Promise<void> = Promise.resolve()
+  #lastCapacityWait: Promise<void> = Promise.resolve()
   #waiters: { readonly isDone: () => boolean; readonly resolve: () => void }[] = []
 
   constructor(options: SessionOptions) {
@@ -105,7 +108,7 @@ export class Session implements WatchHost {
 
   /** The node's time, which decides whether a claim has expired. */
   now(): number {
-    return Date.now() + this.#aheadMs
+    return Date.now() + this.#clockOffsetMs
   }
 
   // Connections
@@ -119,103 +122,104 @@ export class Session implements WatchHost {
       .then(({ target, token }) => {
         if (this.#state === 'dialling') this.#open(target, token)
       })
-      .catch((error: unknown) => this.#away(asError(error)))
+      .catch((error: unknown) => this.#onDisconnected(asError(error)))
   }
 
   #open(target: Target, token: string | undefined): void {
-    const link: Link = new Link(this.#options.dial, target, token, dialMs, {
-      said: (messages) => this.#link === link && this.#said(messages),
-      drained: () => this.#link === link && this.#plan(),
-      ended: (error) => this.#link === link && this.#lost(error),
+    const link: Link = new Link(this.#options.dial, target, token, dialTimeoutMs, {
+      said: (messages) => this.#link === link && this.#onMessages(messages),
+      drained: () => this.#link === link && this.#scheduleFlush(),
+      ended: (error) => this.#link === link && this.#onLinkLost(error),
     })
     this.#link = link
-    this.#isOpenHere = false
-    this.#hold()
+    this.#isSessionAnnounced = false
+    this.#updateKeepAlive()
   }
 
-  #up(node: string): void {
+  #onConnected(node: string): void {
     if (this.#state === 'connected') return
     const isAnother = this.#node !== undefined && node !== this.#node
     this.#node = node
     this.#failures = 0
     if (isAnother) {
-      const why = `node ${node} answers now, and may not know of it`
+      const message = `node ${node} answers now, and may not know of it`
       for (const request of this.#requests.takeAll(({ what, wasSent }) => what === 'write' && wasSent)) {
-        fail(request, new SkeinError('unanswered', why))
+        fail(request, new SkeinError('unanswered', message))
       }
     }
     for (const watch of this.#watches) watch.up()
-    // Watches go first, so that they see the writes that were made after them. Nothing may be sent before this.
+    // Queue watches first, so that they see the writes made after them. Nothing may be sent before this point.
     this.#requests.again([])
     this.#state = 'connected'
     this.tell({ kind: 'connected', node })
-    this.#settle()
-    this.#plan()
+    this.#wakeWaiters()
+    this.#scheduleFlush()
   }
 
-  #lost(error: SkeinError): void {
+  #onLinkLost(error: SkeinError): void {
     this.#link?.close()
     this.#link = undefined
     this.#requests.lost()
-    this.#watching.clear()
+    this.#watchesById.clear()
     for (const watch of this.#watches) watch.down()
-    this.#away(error)
+    this.#onDisconnected(error)
   }
 
-  #away(error: SkeinError): void {
+  #onDisconnected(error: SkeinError): void {
     if (this.#state === 'closed') return
-    const isRefused = !error.retryable
-    this.#state = isRefused ? 'refused' : 'away'
+    const isPermanent = !error.retryable
+    this.#state = isPermanent ? 'refused' : 'away'
     this.tell({ kind: 'away', error })
-    if (isRefused) {
+    if (isPermanent) {
       for (const request of this.#requests.takeAll(() => true)) fail(request, error)
       for (const watch of this.#watches) watch.fail(error)
-      this.#settle()
+      this.#wakeWaiters()
       return
     }
-    const mostMs = Math.min(backoffMostMs, backoffFirstMs * 2 ** Math.min(this.#failures++, 16))
-    const waitMs = mostMs * (0.5 + 0.5 * this.#options.random())
+    const backoffMs = Math.min(maxBackoffMs, initialBackoffMs * 2 ** Math.min(this.#failures++, 16))
+    const waitMs = backoffMs * (0.5 + 0.5 * this.#options.random())
     this.#redial = setTimeout(() => this.dial(), waitMs)
-    this.#hold()
+    this.#updateKeepAlive()
   }
 
-  // Asking
+  // Requests
 
   /**
-   * Resolves with the answer. A request that is aborted after it was sent may still be carried out. With `isCancelled`, the node is told to
-   * stop waiting, and its answer still counts: it may have given something by then.
+   * Sends a request and resolves with the response. A request that is aborted after it was sent may still be executed.
+   * With `isCancelled`, an abort instead tells the node to stop waiting, and its response is still delivered, since the
+   * node may already have handed something out.
    */
   ask(
     message: Readonly<Record<string, unknown>>,
-    what: What,
+    what: RequestKind,
     signal?: AbortSignal,
     isCancelled: boolean = false,
   ): Promise<unknown> {
     return new Promise((resolve, reject) => {
-      if (signal?.aborted === true) throw given(signal)
+      if (signal?.aborted === true) throw abortedError(signal)
       let stop: (() => void) | undefined
-      let giveUp: ReturnType<typeof setTimeout> | undefined
+      let cancelTimer: ReturnType<typeof setTimeout> | undefined
       const request = this.send(message, what, (outcome) => {
         if (stop !== undefined) signal?.removeEventListener('abort', stop)
-        clearTimeout(giveUp)
+        clearTimeout(cancelTimer)
         if (outcome.kind === 'ok') resolve(outcome.ok)
         else reject(outcome.error)
       })
       if (signal === undefined) return
       const drop = (): void => {
         if (this.#requests.drop(request.id) === undefined) return
-        const isOpen = what === 'write' && request.wasSent
+        const isOutcomeUnknown = what === 'write' && request.wasSent
         reject(
-          isOpen
+          isOutcomeUnknown
             ? new SkeinError('unanswered', 'the write was aborted after it was sent, so it may have been applied')
-            : given(signal),
+            : abortedError(signal),
         )
-        this.#settle()
+        this.#wakeWaiters()
       }
       stop = (): void => {
         if (!isCancelled || !request.wasSent || this.#state !== 'connected' || this.#isClosing) return drop()
         this.send({ do: 'cancel', request: request.id }, 'of-the-link', () => undefined)
-        giveUp = setTimeout(drop, cancelledMs)
+        cancelTimer = setTimeout(drop, cancelTimeoutMs)
       }
       signal.addEventListener('abort', stop, { once: true })
     })
@@ -232,22 +236,29 @@ export class Session implements WatchHost {
   }
 
   /**
-   * Throws `busy` if too many requests wait, `too_large` if this one does not fit into a message, and `closed` once the
-   * session is closed.
+   * Queues a request. Throws `busy` if too many requests are pending, `too_large` if this one does not fit in a
+   * message, and `closed` once the session is closed.
    */
-  send(message: Readonly<Record<string, unknown>>, what: What, settle: (outcome: RequestOutcome) => void): Request {
+  send(
+    message: Readonly<Record<string, unknown>>,
+    what: RequestKind,
+    settle: (outcome: RequestOutcome) => void,
+  ): Request {
     this.#checkOpen()
     const id = this.#requests.nextId()
     const text = `{"id":${id},${JSON.stringify(message).slice(1)}`
     // The node would close the connection at each attempt to send it.
-    if ((3 * text.length > mostBytes && utf8Length(text) > mostBytes) || partsIn(text) > limits.requestParts)
+    if (
+      (3 * text.length > maxRequestBytes && utf8Length(text) > maxRequestBytes) ||
+      countJsonParts(text) > limits.requestParts
+    )
       throw tooLarge(message, text)
     const request = this.#requests.add({ id, text, what, settle, write: message['once'] as number | undefined })
-    this.#sendSoon(this.#requests.unsent >= startWith)
+    this.#sendSoon(this.#requests.unsent >= eagerFlushRequests)
     return request
   }
 
-  /** Sends a write together with those before and after it that have the same head. */
+  /** Queues a write, batching it with adjacent writes that have the same `head`. */
   gather(head: string, row: string): ClientReceipt<unknown> {
     this.#checkOpen()
     const receipt = this.#requests.gather(head, row, (id, write) => new WriteGroup(this, head, id, write))
@@ -255,30 +266,30 @@ export class Session implements WatchHost {
     return receipt
   }
 
-  /** Asks whether a group of writes is stored by now. */
+  /** Resends a group of writes to learn whether it is durable yet. */
   askAgain(request: (id: number) => NewRequest): void {
     this.#requests.add(request(this.#requests.nextId()))
     this.#sendSoon(false)
   }
 
-  #sendSoon(isMuch: boolean): void {
+  #sendSoon(isBatchReady: boolean): void {
     if (this.#state === 'refused') this.dial()
-    this.#hold()
+    this.#updateKeepAlive()
     // The node can start on these while the rest are still being created.
-    if (isMuch && this.#heldUntilMs < performance.now()) this.#flush()
-    else this.#plan()
+    if (isBatchReady && this.#throttledUntilMs < performance.now()) this.#flush()
+    else this.#scheduleFlush()
   }
 
-  /** Requests from the same turn of the event loop share a frame. */
-  #plan(): void {
-    if (this.#isFlushPlanned || this.#state !== 'connected') return
-    this.#isFlushPlanned = true
-    const heldMs = this.#heldUntilMs - performance.now()
+  /** Schedules a flush, so that requests from the same tick of the event loop share a frame. */
+  #scheduleFlush(): void {
+    if (this.#isFlushScheduled || this.#state !== 'connected') return
+    this.#isFlushScheduled = true
+    const delayMs = this.#throttledUntilMs - performance.now()
     const flush = (): void => {
-      this.#isFlushPlanned = false
+      this.#isFlushScheduled = false
       this.#flush()
     }
-    if (heldMs > 0) setTimeout(flush, heldMs)
+    if (delayMs > 0) setTimeout(flush, delayMs)
     else afterTurn(flush)
   }
 
@@ -288,18 +299,21 @@ export class Session implements WatchHost {
     while (!link.isFull) {
       const frame = this.#requests.frame()
       if (frame === '') return
-      const own = this.#own()
-      link.send(own === '' ? frame : `[${own},${frame.slice(1)}`)
+      const control = this.#controlMessage()
+      link.send(control === '' ? frame : `[${control},${frame.slice(1)}`)
     }
   }
 
-  /** Identifies the session, and tells the node which answers it may drop. Empty if the node was already told over this connection. */
-  #own(): string {
+  /**
+   * Returns the control message that identifies the session and tells the node which stored responses it may discard.
+   * Empty if there is nothing new to send over this connection.
+   */
+  #controlMessage(): string {
     const confirmed = this.#requests.confirmed()
     if (confirmed === undefined) return ''
     const { session } = this.#options
-    if (this.#isOpenHere) return `{"id":${this.#requests.nextId()},"do":"confirm","upTo":${confirmed}}`
-    this.#isOpenHere = true
+    if (this.#isSessionAnnounced) return `{"id":${this.#requests.nextId()},"do":"confirm","upTo":${confirmed}}`
+    this.#isSessionAnnounced = true
     return JSON.stringify({ id: this.#requests.nextId(), do: 'session', session, confirmed })
   }
 
@@ -307,43 +321,43 @@ export class Session implements WatchHost {
     return this.#requests.nextWrite()
   }
 
-  #said(messages: readonly ServerMessage[]): void {
-    const again: number[] = []
+  #onMessages(messages: readonly ServerMessage[]): void {
+    const retryIds: number[] = []
     let isClosing = false
     for (const message of messages) {
       const { id, problem, watch } = message
       if (id !== undefined) {
         const code = problem?.code
-        const retryMs = retryOf(problem)
+        const retryMs = retryDelayOf(problem)
         if (code === 'closed') isClosing = true
         else if (retryMs !== undefined) {
-          again.push(id)
-          this.#heldUntilMs = performance.now() + retryMs
-        } else this.#answer(id, message)
-      } else if (watch !== undefined) this.#told(watch, message)
+          retryIds.push(id)
+          this.#throttledUntilMs = performance.now() + retryMs
+        } else this.#onResponse(id, message)
+      } else if (watch !== undefined) this.#onWatchMessage(watch, message)
       else if (typeof message.hello?.node === 'string') {
         const { node, at } = message.hello
-        this.#aheadMs = typeof at === 'number' ? at - Date.now() : 0
-        this.#up(node)
+        this.#clockOffsetMs = typeof at === 'number' ? at - Date.now() : 0
+        this.#onConnected(node)
       }
     }
-    if (again.length > 0) this.#requests.again(again)
-    this.#settle()
-    if (isClosing) this.#lost(new SkeinError('peer_lost', 'the node is closing'))
-    else this.#plan()
+    if (retryIds.length > 0) this.#requests.again(retryIds)
+    this.#wakeWaiters()
+    if (isClosing) this.#onLinkLost(new SkeinError('peer_lost', 'the node is closing'))
+    else this.#scheduleFlush()
   }
 
-  #answer(id: number, { ok, problem }: ServerMessage): void {
+  #onResponse(id: number, { ok, problem }: ServerMessage): void {
     const isDurable = (ok as { readonly durable?: unknown } | undefined)?.durable !== false
-    const answer = problem !== undefined ? 'refused' : isDurable ? 'durable' : 'not durable yet'
-    const request = this.#requests.answered(id, answer, refusedIn(ok).size)
+    const status = problem !== undefined ? 'refused' : isDurable ? 'durable' : 'not durable yet'
+    const request = this.#requests.answered(id, status, rejectedWritesOf(ok).size)
     if (request === undefined) return
     if (problem === undefined) request.settle({ kind: 'ok', ok })
     else request.settle({ kind: 'failed', error: errorOf(problem) })
   }
 
-  #settle(): void {
-    this.#hold()
+  #wakeWaiters(): void {
+    this.#updateKeepAlive()
     const waiters = this.#waiters
     if (waiters.length === 0) return
     this.#waiters = []
@@ -353,7 +367,7 @@ export class Session implements WatchHost {
     }
   }
 
-  /** Resolves once the condition holds. It is checked after each answer and each new connection. */
+  /** Resolves once the condition holds. It is checked after each response and each new connection. */
   #until(isDone: () => boolean): Promise<void> {
     if (isDone()) return Promise.resolve()
     return new Promise((resolve) => this.#waiters.push({ isDone, resolve }))
@@ -364,17 +378,17 @@ export class Session implements WatchHost {
   }
 
   /**
-   * Resolves when another request would be accepted. Waiting callers resolve one at a time, so that each can use the room
-   * before the next one checks.
+   * Resolves when another request would be accepted. Waiters resolve one at a time, so that each can use the free
+   * capacity before the next one checks.
    */
   room(): Promise<void> {
-    return (this.#lastRoom = this.#lastRoom.then(async () => {
+    return (this.#lastCapacityWait = this.#lastCapacityWait.then(async () => {
       await new Promise<void>(afterPromises)
       await this.#until(() => !this.#requests.isFull)
     }))
   }
 
-  /** Resolves when every request so far has been answered. */
+  /** Resolves when every request so far has received a response. */
   flush(): Promise<void> {
     this.#requests.endGroup()
     const last = this.#requests.nextId()
@@ -383,97 +397,97 @@ export class Session implements WatchHost {
 
   // Watches
 
-  /** From now on the watch is told of connections. */
-  addWatch(watch: Watching): void {
+  /** Registers a watch to be notified when connections open and close. */
+  addWatch(watch: WatchListener): void {
     this.#checkOpen()
     this.#watches.add(watch)
     if (this.#state === 'connected') watch.up()
     else if (this.#state === 'refused') this.dial()
   }
 
-  removeWatch(watch: Watching): void {
+  removeWatch(watch: WatchListener): void {
     this.#watches.delete(watch)
   }
 
   /** Returns the watch's id on this connection. */
-  beginWatch(watch: Watching, message: Readonly<Record<string, unknown>>): number {
+  beginWatch(watch: WatchListener, message: Readonly<Record<string, unknown>>): number {
     const request = this.send(message, 'of-the-link', (outcome) => {
-      if (outcome.kind === 'failed') this.#watching.delete(request.id)
+      if (outcome.kind === 'failed') this.#watchesById.delete(request.id)
       watch.begun(request.id, outcome)
     })
-    this.#watching.set(request.id, watch)
+    this.#watchesById.set(request.id, watch)
     return request.id
   }
 
   endWatch(id: number): void {
-    this.#watching.delete(id)
+    this.#watchesById.delete(id)
     if (this.#link !== undefined && !this.#isClosing) {
       this.send({ do: 'unwatch', watch: id }, 'of-the-link', () => undefined)
     }
   }
 
-  #told(id: number, { event, like, rows, end, problem }: ServerMessage): void {
-    const watch = this.#watching.get(id)
+  #onWatchMessage(id: number, { event, like, rows, end, problem }: ServerMessage): void {
+    const watch = this.#watchesById.get(id)
     if (watch === undefined) return
     if (like !== undefined && rows !== undefined) for (const row of rows) watch.told(eventOf(like, row))
     else if (event !== undefined) watch.told(event)
     else if (end !== undefined) {
-      this.#watching.delete(id)
+      this.#watchesById.delete(id)
       watch.ended(end, problem === undefined ? undefined : errorOf(problem))
     }
   }
 
-  /** Keeps the process alive while somebody waits for an event. */
+  /** Keeps the process alive while a reader awaits an event. */
   reading(isReading: boolean): void {
     this.#readers += isReading ? 1 : -1
-    this.#hold()
+    this.#updateKeepAlive()
   }
 
-  #hold(): void {
-    const isWanted = this.#readers > 0 || this.#requests.size > 0 || this.#waiters.length > 0
-    this.#link?.want(isWanted)
-    keepAlive(this.#redial, isWanted)
+  #updateKeepAlive(): void {
+    const isBusy = this.#readers > 0 || this.#requests.size > 0 || this.#waiters.length > 0
+    this.#link?.want(isBusy)
+    keepAlive(this.#redial, isBusy)
   }
 
-  // The end
+  // Shutdown
 
-  /** Refuses new requests, waits up to `timeoutMs` for those in flight, and fails the rest. */
+  /** Rejects new requests, waits up to `timeoutMs` for those in flight, and fails the rest. */
   async close(timeoutMs: number): Promise<void> {
     if (!this.#isClosing) {
       this.#isClosing = true
       for (const watch of this.#watches) watch.close()
-      const late = Promise.withResolvers<void>()
-      const timer = setTimeout(late.resolve, Math.min(timeoutMs, mostTimerMs))
-      await Promise.race([this.#until(() => this.#requests.size === 0), late.promise])
+      const deadline = Promise.withResolvers<void>()
+      const timer = setTimeout(deadline.resolve, Math.min(timeoutMs, maxTimerMs))
+      await Promise.race([this.#until(() => this.#requests.size === 0), deadline.promise])
       clearTimeout(timer)
       for (const request of this.#requests.takeAll(() => true)) {
         fail(request, new SkeinError('closed', 'the client was closed before it was sent'))
       }
-      const own = this.#state === 'connected' ? this.#own() : ''
-      if (own !== '') this.#link?.send(`[${own}]`)
+      const control = this.#state === 'connected' ? this.#controlMessage() : ''
+      if (control !== '') this.#link?.send(`[${control}]`)
       this.#state = 'closed'
       clearTimeout(this.#redial)
       this.#link?.close()
       this.#link = undefined
-      this.#settle()
+      this.#wakeWaiters()
     }
     await this.#until(() => this.#state === 'closed')
   }
 }
 
-/** A write that was sent may have been carried out, whatever the reason for giving it up. */
+/** Fails a request. A write that was sent may have been applied whatever the cause, so it fails as `unanswered`. */
 function fail({ what, wasSent, settle }: Request, error: SkeinError): void {
-  const isOpen = what === 'write' && wasSent && error.code !== 'unanswered'
+  const isOutcomeUnknown = what === 'write' && wasSent && error.code !== 'unanswered'
   settle({
     kind: 'failed',
-    error: isOpen
+    error: isOutcomeUnknown
       ? new SkeinError('unanswered', `the write was sent, but not answered: ${error.message}`, {}, error)
       : error,
   })
 }
 
-/** The fields and items of JSON, if there may be too many. */
-function partsIn(text: string): number {
+/** Counts the fields and items of a JSON text. Returns 0 if the text is too short to exceed the limit. */
+function countJsonParts(text: string): number {
   if (text.length <= limits.requestParts) return 0
   return text.replaceAll(/"[^"\\]*(?:\\.[^"\\]*)*"/g, '').replaceAll(/[^,[{]+/g, '').length
 }
@@ -483,10 +497,10 @@ function tooLarge({ space, key }: Readonly<Record<string, unknown>>, text: strin
     'too_large',
     `a request of ${text.length} characters is too large for one message, or has too many fields and items`,
   )
-  return typeof space === 'string' && typeof key === 'string' ? aboutEntry(error, 'entry', key, space) : error
+  return typeof space === 'string' && typeof key === 'string' ? withEntryContext(error, 'entry', key, space) : error
 }
 
-function given(signal: AbortSignal): SkeinError {
+function abortedError(signal: AbortSignal): SkeinError {
   return new SkeinError('aborted', 'the call was aborted', {}, signal.reason)
 }
 
@@ -494,7 +508,7 @@ function asError(error: unknown): SkeinError {
   return error instanceof SkeinError ? error : new SkeinError('peer_unreachable', String(error), {}, error)
 }
 
-function retryOf(problem: ServerMessage['problem']): number | undefined {
+function retryDelayOf(problem: ServerMessage['problem']): number | undefined {
   if (problem?.code !== 'rate_limited') return undefined
   const { retryAfterMs } = (problem.details ?? {}) as { readonly retryAfterMs?: unknown }
   return typeof retryAfterMs === 'number' ? Math.min(Math.max(1, retryAfterMs), limits.waitMs) : undefined

@@ -10,12 +10,13 @@ export interface AskOptions {
 
 export interface ReadOptions extends AskOptions {
   /**
-   * A version from another node. The read waits until this node has everything that the version covers, or fails with `behind`.
+   * A version from another node. The read waits until this node has everything that the version covers, or fails with
+   * `behind`.
    */
   readonly after?: string
   /** How long to wait for `after`. The default is 10 s. */
   readonly timeoutMs?: number
-  /** For a log: only this many of its last items. */
+  /** For a log: read only this many of the most recent items. */
   readonly newest?: number
 }
 
@@ -31,7 +32,7 @@ export interface ClientBudget extends shared.AnyBudget<Remote> {}
 export interface ClientText extends shared.AnyText<Remote> {}
 export interface ClientDoc<T = Value> extends shared.AnyDoc<Remote, T> {}
 
-/** The answers of a client. */
+/** The return types of a client's handles. */
 export interface Remote {
   readonly of: unknown
   readonly read: Promise<this['of']>

@@ -1,8 +1,8 @@
 /**
- * The unanswered requests of a client, in the order in which they were made. They outlive connections: a request that was sent
- * over a lost connection is sent again over the next, in the same order. Bounded by number and by characters.
+ * The queue of a client's outstanding requests, in the order in which they were made. It outlives connections: requests
+ * sent over a lost connection are resent over the next, in the same order. It is bounded by count and by total length.
  *
- * A request is encoded at once, so later changes to its arguments have no effect.
+ * A request is encoded immediately, so later changes to its arguments have no effect.
  */
 import { SkeinError } from '../../src/base/errors.ts'
 import { limits } from '../../src/base/limits.ts'
@@ -18,12 +18,12 @@ export type RequestOutcome =
 export interface NewRequest {
   readonly id: number
   readonly text: string
-  readonly what: What
+  readonly what: RequestKind
   readonly settle: Settle
-  /** The number of a write, or of the first one of a group. */
+  /** The sequence number of a write, or of the first write of a group. */
   readonly write?: number | undefined
   readonly group?: WriteGroup
-  /** The share of the request in the limits. The default is one request of its length. */
+  /** How much the request counts against the limits. The default is one request of its own length. */
   readonly weight?: Weight
 }
 
@@ -34,42 +34,48 @@ interface Weight {
 
 export interface Request extends NewRequest {
   readonly weight: Weight
-  /** The position in the order: the request's id, or for a repeated write the id of the first attempt. */
+  /** Position in the send order: the request's id or, for a resent write, the id of its first attempt. */
   readonly place: number
-  /** Was it sent, over this connection or an earlier one? */
+  /** True if the request was sent over this connection or an earlier one. */
   wasSent: boolean
 }
 
 /**
- * A write may be repeated under its number, but only at the node that it was sent to. A request `of-the-link` ends silently
- * with its connection: watches then ask again by themselves.
+ * A write may be resent under its sequence number, but only to the node that it was first sent to. An `of-the-link`
+ * request is silently discarded with its connection; watches resubscribe by themselves.
  */
-export type What = 'read' | 'write' | 'of-the-link'
+export type RequestKind = 'read' | 'write' | 'of-the-link'
 
-/** Writes in one group. A guess: the rest of a request is small beside them, and the node can start on them early. */
-const groupWrites = 64
-/** Characters in one group. A guess, as above. */
-const groupCharacters = 65_536
+/**
+ * Maximum writes per group: enough to amortize the overhead of a request, and few enough that the node can start early.
+ * Untuned.
+ */
+const maxGroupWrites = 64
+/** Maximum length of a group, in characters. Untuned. */
+const maxGroupCharacters = 65_536
 
 export class Requests {
   /** In the order of their ids. */
   readonly #all = new Map<number, Request>()
   #unsent: Request[] = []
   #next = 0
-  /** Writes that gather. They become one request before anything else is asked. */
+  /** The group being filled. It is closed into one request before any other request is queued. */
   #group: WriteGroup | undefined
-  /** Requests that were sent over this connection and not answered, including those that nobody waits for any more. */
-  readonly #open = new Set<number>()
-  /** The number of requests, where each write of a group counts. */
+  /** Ids of the requests that were sent over this connection and await a response, including abandoned ones. */
+  readonly #inFlight = new Set<number>()
+  /** The number of requests, counting each write of a group. */
   #size = 0
   #characters = 0
   #lastId = 0
   #lastWrite = 0
-  /** Numbers and positions of writes that are unanswered or not known to be durable, in the order of their numbers. */
+  /** Maps the sequence number of each write that is not yet known to be durable to its position, in sequence order. */
   readonly #unconfirmed = new Map<number, number>()
-  /** The number of refused writes after the first unconfirmed one. The node stores no answers for them. */
-  #refused = { behind: 0, count: 0 }
-  #told = -1
+  /**
+   * The number of rejected writes after the first unconfirmed one, whose number is `behind`. The node stores no
+   * responses for them.
+   */
+  #rejected = { behind: 0, count: 0 }
+  #lastConfirmed = -1
 
   get size(): number {
     return this.#size
@@ -91,7 +97,7 @@ export class Requests {
     })
   }
 
-  /** The id of the oldest unanswered request; Infinity if there is none. */
+  /** The id of the oldest outstanding request, or Infinity if there is none. */
   get oldest(): number {
     for (const id of this.#all.keys()) return id
     return Infinity
@@ -104,36 +110,36 @@ export class Requests {
   add(request: NewRequest): Request {
     this.endGroup()
     const { id, what, write } = request
-    // Set if this write was sent before, and the client now asks whether it is durable.
+    // Defined if this write was sent before, and is being resent to learn whether it is durable.
     const first = write === undefined ? undefined : this.#unconfirmed.get(write)
     // Such a request is exempt from the limits: without it, no later write would ever be confirmed.
     if (what !== 'of-the-link' && first === undefined) this.check()
-    return this.#put(request, first ?? id, first !== undefined)
+    return this.#enqueue(request, first ?? id, first !== undefined)
   }
 
-  #put(request: NewRequest, place: number, wasSent: boolean): Request {
+  #enqueue(request: NewRequest, place: number, wasSent: boolean): Request {
     const { id, text, write, weight = { requests: 1, characters: text.length } } = request
-    const whole: Request = { ...request, weight, place, wasSent }
-    // Register the write after the check. A refused one is never answered, and would block the confirmation of all later
-    // writes.
+    const queued: Request = { ...request, weight, place, wasSent }
+    // Register the write only after the capacity check. A write rejected there never gets a response, and would block
+    // the confirmation of all later writes.
     if (write !== undefined) this.#unconfirmed.set(write, place)
-    this.#all.set(id, whole)
+    this.#all.set(id, queued)
     this.#size += weight.requests
     this.#characters += weight.characters
-    this.#unsent.push(whole)
-    return whole
+    this.#unsent.push(queued)
+    return queued
   }
 
-  /** Adds a write to the group that gathers, or to the one that `begin` makes. */
-  gather(head: string, row: string, begin: (id: number, write: number) => WriteGroup): ClientReceipt<unknown> {
+  /** Adds a write to the current group, or to a new one created by `createGroup`. */
+  gather(head: string, row: string, createGroup: (id: number, write: number) => WriteGroup): ClientReceipt<unknown> {
     this.check()
-    if (this.#group?.head !== head || this.#group.characters + row.length > groupCharacters) this.endGroup()
+    if (this.#group?.head !== head || this.#group.characters + row.length > maxGroupCharacters) this.endGroup()
     const write = ++this.#lastWrite
-    const group = (this.#group ??= begin(this.nextId(), write))
+    const group = (this.#group ??= createGroup(this.nextId(), write))
     this.#size++
     this.#characters += row.length
     const receipt = group.add(row)
-    if (group.count === groupWrites) this.endGroup()
+    if (group.count === maxGroupWrites) this.endGroup()
     return receipt
   }
 
@@ -146,53 +152,53 @@ export class Requests {
     if (group === undefined) return
     this.#group = undefined
     const { id, count, characters } = group
-    // Its writes were counted while they gathered.
+    // Its writes were already counted as they were added.
     this.#size -= count
     this.#characters -= characters
-    this.#put({ ...group.request(id), weight: { requests: count, characters } }, id, false)
+    this.#enqueue({ ...group.request(id), weight: { requests: count, characters } }, id, false)
   }
 
-  /** A number for the next write. The write may be sent again until it is confirmed. */
+  /** Allocates the sequence number of the next write. The write may be resent until it is confirmed. */
   nextWrite(): number {
     this.endGroup()
     return ++this.#lastWrite
   }
 
   /**
-   * The last number up to which no write will be sent again. Undefined if the node was already told over this
-   * connection.
+   * Returns the highest sequence number up to which no write will be resent, or undefined if that number was already
+   * reported over this connection.
    */
   confirmed(): number | undefined {
-    const confirmed = this.#firstOpen - 1
-    if (confirmed === this.#told) return undefined
-    this.#told = confirmed
+    const confirmed = this.#firstUnconfirmed - 1
+    if (confirmed === this.#lastConfirmed) return undefined
+    this.#lastConfirmed = confirmed
     return confirmed
   }
 
-  get #firstOpen(): number {
+  get #firstUnconfirmed(): number {
     for (const write of this.#unconfirmed.keys()) return write
     return this.#lastWrite + 1
   }
 
-  /** The next frame; empty if there is nothing to send, or too much is in flight. */
+  /** Builds the next frame. Returns an empty string if there is nothing to send or too much is in flight. */
   frame(): string {
     this.endGroup()
-    if (this.unsent === 0 || this.#open.size >= limits.streamRequests) return ''
+    if (this.unsent === 0 || this.#inFlight.size >= limits.streamRequests) return ''
     let frame = ''
-    // Hold back writes beyond this number, so that the node's limit of stored answers suffices.
-    const first = this.#firstOpen
-    const refused = this.#refused.behind === first ? this.#refused.count : 0
-    const lastWrite = first + refused + limits.sessionAnswers / 2
-    while (this.#next < this.#unsent.length && this.#open.size < limits.streamRequests) {
-      if ((this.#unsent[this.#next]?.write ?? 0) > lastWrite && !this.#letPass(lastWrite)) break
+    // Hold back writes beyond this window, so that the node's limit on stored responses is never exceeded.
+    const first = this.#firstUnconfirmed
+    const rejected = this.#rejected.behind === first ? this.#rejected.count : 0
+    const lastWrite = first + rejected + limits.sessionAnswers / 2
+    while (this.#next < this.#unsent.length && this.#inFlight.size < limits.streamRequests) {
+      if ((this.#unsent[this.#next]?.write ?? 0) > lastWrite && !this.#promoteResend(lastWrite)) break
       const request = this.#unsent[this.#next] as Request
-      const isOver = frame.length + request.text.length > limits.clientFrameCharacters
-      if (isOver && frame !== '') break
+      const exceedsFrame = frame.length + request.text.length > limits.clientFrameCharacters
+      if (exceedsFrame && frame !== '') break
       this.#next++
       if (!this.#all.has(request.id)) continue
       frame += frame === '' ? `[${request.text}` : `,${request.text}`
       request.wasSent = true
-      this.#open.add(request.id)
+      this.#inFlight.add(request.id)
     }
     if (this.#next === this.#unsent.length) {
       this.#unsent = []
@@ -201,31 +207,41 @@ export class Requests {
     return frame === '' ? '' : `${frame}]`
   }
 
-  /** Moves a repeated write ahead of those that must wait until it is durable. */
-  #letPass(lastWrite: number): boolean {
-    const at = this.#unsent.findIndex(({ write = Infinity }, place) => place > this.#next && write <= lastWrite)
-    if (at === -1) return false
-    this.#unsent.splice(this.#next, 0, ...this.#unsent.splice(at, 1))
+  /**
+   * Moves a resent write ahead of the writes that are held back until it is durable. Returns false if there is none.
+   */
+  #promoteResend(lastWrite: number): boolean {
+    const resendIndex = this.#unsent.findIndex(
+      ({ write = Infinity }, index) => index > this.#next && write <= lastWrite,
+    )
+    if (resendIndex === -1) return false
+    this.#unsent.splice(this.#next, 0, ...this.#unsent.splice(resendIndex, 1))
     return true
   }
 
   /**
-   * Undefined if nobody waits for the request any more. `refused` counts the refused writes of a group that was carried out. They count once,
-   * also if the node is asked again whether the others are stored.
+   * Records a response and returns its request, or undefined if that was abandoned. `rejected` is the number of
+   * rejected writes in a group that was otherwise applied. They are counted once, even if the group is resent to check
+   * its durability.
    */
-  answered(id: number, answer: 'durable' | 'not durable yet' | 'refused', refused: number = 0): Request | undefined {
-    this.#open.delete(id)
-    const request = this.drop(id, answer !== 'not durable yet')
-    const behind = this.#firstOpen
+  answered(id: number, status: 'durable' | 'not durable yet' | 'refused', rejected: number = 0): Request | undefined {
+    this.#inFlight.delete(id)
+    const request = this.drop(id, status !== 'not durable yet')
+    const behind = this.#firstUnconfirmed
     if ((request?.write ?? 0) > behind) {
-      const more =
-        answer === 'refused' ? (request?.weight.requests ?? 0) : request?.group?.hasRefusals === true ? 0 : refused
-      this.#refused = { behind, count: this.#refused.behind === behind ? this.#refused.count + more : more }
+      const newlyRejected =
+        status === 'refused' ? (request?.weight.requests ?? 0) : request?.group?.hasRefusals === true ? 0 : rejected
+      this.#rejected = {
+        behind,
+        count: this.#rejected.behind === behind ? this.#rejected.count + newlyRejected : newlyRejected,
+      }
     }
     return request
   }
 
-  /** A write that is not durable yet stays unconfirmed, and is asked for again under its number. */
+  /**
+   * Removes a request. A write that is not yet durable stays unconfirmed, and is resent under the same sequence number.
+   */
   drop(id: number, isDurable: boolean = true): Request | undefined {
     const request = this.#all.get(id)
     if (request === undefined) return undefined
@@ -236,33 +252,31 @@ export class Requests {
     return request
   }
 
-  /** These requests were not carried out. Queues them again, in their original order. */
+  /** Requeues requests that were not executed, in their original order. */
   again(ids: readonly number[]): void {
-    for (const id of ids) this.#open.delete(id)
-    // A node that crashed may have lost a write that is asked for again. Sort by position, so that it is repeated before later
-    // writes.
-    const unsent = [...this.#all.values()]
-      .filter(({ id }) => !this.#open.has(id))
-      .sort((one, other) => one.place - other.place)
+    for (const id of ids) this.#inFlight.delete(id)
+    // A node that crashed may have lost a write that is being resent. Sort by position, so that it is reapplied before
+    // later writes.
+    const unsent = [...this.#all.values()].filter(({ id }) => !this.#inFlight.has(id)).sort((a, b) => a.place - b.place)
     // Watches go first, so that they see the writes that were made after them.
     const isFirst = ({ what }: Request): boolean => what === 'of-the-link'
     this.#unsent = [...unsent.filter(isFirst), ...unsent.filter((request) => !isFirst(request))]
     this.#next = 0
-    this.#told = -1
+    this.#lastConfirmed = -1
   }
 
-  /** The connection was lost. */
+  /** Discards link-scoped requests and requeues the rest after the connection is lost. */
   lost(): void {
-    this.#open.clear()
+    this.#inFlight.clear()
     for (const request of this.#all.values()) if (request.what === 'of-the-link') this.drop(request.id)
     this.again([])
   }
 
   /** Removes and returns all requests that match. */
-  takeAll(fits: (request: Request) => boolean): readonly Request[] {
+  takeAll(matches: (request: Request) => boolean): readonly Request[] {
     this.endGroup()
-    const taken = [...this.#all.values()].filter(fits)
-    for (const { id } of taken) this.drop(id)
-    return taken
+    const removed = [...this.#all.values()].filter(matches)
+    for (const { id } of removed) this.drop(id)
+    return removed
   }
 }

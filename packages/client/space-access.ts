@@ -1,4 +1,4 @@
-/** How the handles of a client reach a space of its node. */
+/** The `Access` implementation through which a client's handles read and write a space on its node. */
 import type { Arguments } from '../../src/crdt/types/arguments.ts'
 import { binaryString } from '../../src/base/bytes.ts'
 import { SkeinError } from '../../src/base/errors.ts'
@@ -8,13 +8,13 @@ import { ambiguousBasedOn, versionFor, type BasedOn } from '../../src/base/based
 import type { Access, CellSibling, HistoryItem, Read, WatchOptions } from '../../src/crdt/handles/access.ts'
 import type { TypeName } from '../../src/crdt/types/all-types.ts'
 import type { WriteSettings } from '../../src/crdt/handles/settings.ts'
-import type { EntryAnswer } from '../../src/service/service.ts'
-import { steadyClock } from '../../src/base/waiting/steady-clock.ts'
+import type { EntryResponse } from '../../src/service/service.ts'
+import { monotonicClock } from '../../src/base/waiting/steady-clock.ts'
 import type { AskOptions, ReadOptions, Remote } from './remote-handles.ts'
 import { checkJson } from './json.ts'
 import { PendingWrite } from './pending-writes.ts'
 import { ClientReceipt } from './receipt.ts'
-import type { AnswerOf, CallName, Given, Listing } from '../../src/service/calls.ts'
+import type { ResponseOf, CallName, CallInput, PagedCallName } from '../../src/service/calls.ts'
 import { call, pages } from './call.ts'
 import type { Session } from './reconnecting-session.ts'
 import { ClientWatch } from './watch.ts'
@@ -22,21 +22,21 @@ import { ClientWatch } from './watch.ts'
 export interface ClientWriteSettings extends WriteSettings {
   /**
    * Aborts the writes. They fail with `aborted` if they were not sent yet, and with `unanswered` if they may have been
-   * carried out.
+   * applied.
    */
   readonly signal?: AbortSignal
 }
 
 /**
- * Browsers do not tell how long the host slept. So a wall clock that is set forward counts as sleep here: a claim may be given up too
- * early, but never too late.
+ * Browsers do not report how long the host was suspended, so any forward step of the wall clock counts as elapsed time.
+ * A claim may therefore be given up too early, but never too late.
  */
-const steadyMs: () => number = steadyClock(() => Date.now())
+const steadyMs: () => number = monotonicClock(() => Date.now())
 
-/** Characters of a write that joins a group. A guess: a longer one gains nothing. */
-const rowCharacters = 16_384
+/** Maximum length of a write that joins a group; batching gains nothing for a longer one. Untuned. */
+const maxRowCharacters = 16_384
 
-const noBudget = { granted: 0, spent: 0, held: 0, revoked: 0, available: 0, overspent: 0 }
+const emptyBudget = { granted: 0, spent: 0, held: 0, revoked: 0, available: 0, overspent: 0 }
 
 /** Creates the value of an entry that does not exist. */
 const emptyValue: Readonly<Record<TypeName, () => unknown>> = {
@@ -48,7 +48,7 @@ const emptyValue: Readonly<Record<TypeName, () => unknown>> = {
   log: () => [],
   list: () => [],
   claim: () => ({ holder: null, fence: 0, until: 0 }),
-  budget: () => ({ ...noBudget, rights: {}, reservations: {} }),
+  budget: () => ({ ...emptyBudget, rights: {}, reservations: {} }),
   text: () => '',
   doc: () => ({}),
 }
@@ -57,7 +57,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
   readonly session: Session
   readonly space: string
   readonly settings: ClientWriteSettings
-  /** What all writes of this space have in common, as JSON. */
+  /** The JSON fields shared by all writes through this access. */
   readonly #head: string
 
   constructor(session: Session, space: string, settings: ClientWriteSettings) {
@@ -69,11 +69,11 @@ export class RemoteSpaceAccess implements Access<Remote> {
   }
 
   async read(key: string, type: TypeName, options?: ReadOptions): Promise<Read<unknown>> {
-    const answer = await this.get(key, type, options)
-    if (answer === undefined) {
+    const response = await this.get(key, type, options)
+    if (response === undefined) {
       return { value: emptyValue[type](), exists: false, concurrent: [], by: undefined, version: '' }
     }
-    const { value, concurrent = [], conflicts, by, version } = answer
+    const { value, concurrent = [], conflicts, by, version } = response
     return { value, exists: true, concurrent, ...(conflicts && { conflicts }), by, version }
   }
 
@@ -85,35 +85,35 @@ export class RemoteSpaceAccess implements Access<Remote> {
     return (await this.get(key, type, options, { siblings: true }))?.siblings ?? []
   }
 
-  /** Undefined if the entry has nothing of that type. */
+  /** Reads an entry. Returns undefined if it has no value of that type. */
   async get(
     key: string,
     type: string | undefined,
     options: ReadOptions = {},
-    more: { readonly siblings?: true } = {},
-  ): Promise<EntryAnswer | undefined> {
+    extra: { readonly siblings?: true } = {},
+  ): Promise<EntryResponse | undefined> {
     const { signal, ...rest } = checkOptions(options, ['signal', 'after', 'timeoutMs', 'newest'])
-    const asked = { key, type, ...more, ...rest }
+    const query = { key, type, ...extra, ...rest }
     try {
-      return await this.ask('get', asked, signal)
+      return await this.ask('get', query, signal)
     } catch (error) {
-      const isInPages = error instanceof SkeinError && error.code === 'answer_too_large' && rest.newest === undefined
-      if (!isInPages) throw error
-      return this.#getInPages(asked, signal, error)
+      const needsPaging = error instanceof SkeinError && error.code === 'answer_too_large' && rest.newest === undefined
+      if (!needsPaging) throw error
+      return this.#getInPages(query, signal, error)
     }
   }
 
-  /** Assembles a log, a set, or the siblings of any entry from pages. Each page shows a single moment. */
+  /** Assembles a log, a set, or the siblings of any entry from pages. Each page is consistent by itself. */
   async #getInPages(
-    asked: InSpace<'get'>,
+    query: ArgumentsWithoutSpace<'get'>,
     signal: AbortSignal | undefined,
     tooLarge: SkeinError,
-  ): Promise<EntryAnswer | undefined> {
+  ): Promise<EntryResponse | undefined> {
     const value: unknown[] = []
     const siblings: CellSibling[] = []
-    let last: EntryAnswer | undefined
+    let last: EntryResponse | undefined
     try {
-      const args = { ...asked, space: this.space, limit: limits.pageItems }
+      const args = { ...query, space: this.space, limit: limits.pageItems }
       for await (const page of pages(this.session, 'get', args, signal)) {
         if (Array.isArray(page.value)) value.push(...(page.value as readonly unknown[]))
         siblings.push(...(page.siblings ?? []))
@@ -143,7 +143,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
     // The writes of a group share their settings, and a version belongs to one entry.
     if (condition === undefined && this.settings.signal === undefined && this.#versionOf(key) === undefined) {
       const row = `[${JSON.stringify(key)},"${type}","${op}",${JSON.stringify(args)}]`
-      if (row.length <= rowCharacters) return this.session.gather(this.#head, row)
+      if (row.length <= maxRowCharacters) return this.session.gather(this.#head, row)
     }
     return this.#write({ do: 'op', key, operation: { ...args, type, op }, ...condition }, key)
   }
@@ -164,7 +164,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
     return basedOn === undefined ? undefined : versionFor(basedOn, key)
   }
 
-  /** The parameter `basedOn` of a transaction that writes these entries. */
+  /** Returns the `basedOn` parameter for a transaction that writes these entries. */
   versionsOf(operations: readonly { readonly key: string }[]): { readonly basedOn?: BasedOn } {
     const { basedOn } = this.settings
     if (typeof basedOn !== 'string') return basedOn === undefined ? {} : { basedOn }
@@ -173,7 +173,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
     return { basedOn: { [first]: basedOn } }
   }
 
-  /** A write that was not sent yet. */
+  /** Creates a write that has not been sent yet. */
   pending(key?: string): PendingWrite {
     return new PendingWrite(this.session, { space: this.space, key })
   }
@@ -195,12 +195,12 @@ export class RemoteSpaceAccess implements Access<Remote> {
     return base64Of(bytes)
   }
 
-  /** Undefined if the space or the entry does not exist. */
+  /** Runs an operation in this space. Returns undefined if the space or the entry does not exist. */
   async ask<Name extends CallName>(
     name: Name,
-    args: InSpace<Name>,
+    args: ArgumentsWithoutSpace<Name>,
     signal?: AbortSignal,
-  ): Promise<AnswerOf<Name> | undefined> {
+  ): Promise<ResponseOf<Name> | undefined> {
     try {
       return await call(this.session, name, { space: this.space, ...args } as never, signal)
     } catch (error) {
@@ -209,12 +209,12 @@ export class RemoteSpaceAccess implements Access<Remote> {
     }
   }
 
-  /** No pages if the space or the entry does not exist. */
-  async *pages<Name extends Listing>(
+  /** Yields the pages of a listing, or none if the space or the entry does not exist. */
+  async *pages<Name extends PagedCallName>(
     name: Name,
-    args: InSpace<Name>,
+    args: ArgumentsWithoutSpace<Name>,
     signal?: AbortSignal,
-  ): AsyncGenerator<AnswerOf<Name>, void, void> {
+  ): AsyncGenerator<ResponseOf<Name>, void, void> {
     try {
       yield* pages(this.session, name, { space: this.space, ...args } as never, signal)
     } catch (error) {
@@ -224,7 +224,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
 }
 
 /** The arguments without the space. */
-type InSpace<Name extends CallName> = Omit<Given<Name>, 'space'>
+type ArgumentsWithoutSpace<Name extends CallName> = Omit<CallInput<Name>, 'space'>
 
 function isMissing(error: unknown): boolean {
   return error instanceof SkeinError && error.code === 'not_found'

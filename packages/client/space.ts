@@ -8,7 +8,7 @@ import type { SpaceSchemas } from '../../src/crdt/handles/schemas.ts'
 import { checkKey, checkName, checkSettings, invalidOption } from '../../src/crdt/handles/settings.ts'
 import type { EntryRead } from '../../src/node/api/entry-read.ts'
 import type { EntriesQuery, EntryRow } from '../../src/node/api/space-handle.ts'
-import { checkLimit, checkWhere, fits } from '../../src/crdt/handles/where.ts'
+import { checkLimit, checkWhere, matchesWhere } from '../../src/crdt/handles/where.ts'
 import type { AskOptions, ReadOptions, Remote } from './remote-handles.ts'
 import { ClientMemory } from './memory.ts'
 import { ClientPresence } from './presence.ts'
@@ -35,18 +35,18 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
     return new ClientSpace(session, this.name, { ...before, ...checkSettings(settings), ...(signal && { signal }) })
   }
 
-  /** The common memory of the agents in this space. */
+  /** The memory shared by the agents in this space. */
   get memory(): ClientMemory {
     return new ClientMemory(this.access)
   }
 
-  /** The operations on tasks, as the node offers them. `openWorld` gives them types. */
+  /** The node's untyped task operations. `openWorld` adds types to them. */
   get tasks(): TaskDoor<ClientTransaction> {
     return new ClientTasks(this.access)
   }
 
   /**
-   * Short-lived values that agents show of themselves. They are never stored on disk. This handle can show a value for its own
+   * Short-lived values that agents publish about themselves, never stored on disk. This handle publishes for its own
    * agent.
    */
   get presence(): ClientPresence {
@@ -64,27 +64,27 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
   ): ClientReceipt<readonly unknown[]> {
     if (typeof work !== 'function') throw invalidOption('transact takes a function')
     const { access } = settings === undefined ? this : this.as(settings)
-    const whole = access.pending()
-    const operations = stageOperations(work, whole)
-    if (operations.length === 0) whole.endUnchanged()
-    else access.send(whole, { do: 'transact', operations, ...access.versionsOf(operations) })
-    return new ClientReceipt(whole, 0, ({ results }) => results ?? [])
+    const write = access.pending()
+    const operations = stageOperations(work, write)
+    if (operations.length === 0) write.endUnchanged()
+    else access.send(write, { do: 'transact', operations, ...access.versionsOf(operations) })
+    return new ClientReceipt(write, 0, ({ results }) => results ?? [])
   }
 
   /**
-   * @internal Whether all members, absent ones included, have what the node has of this space, and the node has what they wrote before
-   * that.
+   * @internal Reports whether all members, including unreachable ones, have everything that the node has of this space,
+   * and the node has everything that they wrote before that.
    */
   async barrier(timeoutMs: number): Promise<boolean> {
     return (await this.access.ask('barrier', { timeoutMs }))?.missing.length === 0
   }
 
-  /** Changes of one entry. */
+  /** Watches the changes to one entry. */
   watchKey(key: string, options: WatchOptions = {}): ClientWatch {
     return this.access.watchKey(checkKey(key), options)
   }
 
-  /** Changes of this space, starting now or after a token. */
+  /** Watches the changes to this space, starting now or after a token. */
   watch(options: WatchOptions & { readonly prefix?: string } = {}): ClientWatch {
     const { prefix = '', ...rest } = checkOptions(options, ['prefix', 'since', 'signal', 'values', 'remote'])
     return new ClientWatch(this.access.session, { space: this.name, prefix }, rest)
@@ -97,27 +97,27 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
   async *entries(options: string | EntriesQuery = {}): AsyncGenerator<EntryRead & EntryRow<Schemas>, void, void> {
     const query = typeof options === 'string' ? { prefix: options } : options
     const { prefix = '', where = {}, limit, signal } = checkOptions(query, ['prefix', 'where', 'limit', 'signal'])
-    const most = checkLimit(limit)
+    const maxEntries = checkLimit(limit)
     const fields = Object.entries(checkWhere(where))
     if (fields.some(([field]) => field.includes(':')))
       throw invalidOption('where: a client cannot filter by a field with a colon in its name')
     const texts = fields.map(([field, value]) => `${field}:${value}`)
-    const asked = {
+    const listArgs = {
       prefix,
-      limit: Math.min(most, limits.pageItems),
+      limit: Math.min(maxEntries, limits.pageItems),
       ...(texts.length > 0 && { where: texts }),
     }
     let count = 0
-    for await (const { entries } of this.access.pages('list', asked, signal)) {
+    for await (const { entries } of this.access.pages('list', listArgs, signal)) {
       for (const row of entries) {
-        const found = row.isLarge === true ? await this.access.get(row.key, row.type, signal && { signal }) : row
+        const fetched = row.isLarge === true ? await this.access.get(row.key, row.type, signal && { signal }) : row
         // The entry was deleted meanwhile.
-        if (found === undefined) continue
-        const { concurrent = [], ...entry } = found
+        if (fetched === undefined) continue
+        const { concurrent = [], ...entry } = fetched
         // Check again: the node compares text, in which the number 2 and "2" are equal.
-        if (!fits(where, entry.type, entry.value)) continue
+        if (!matchesWhere(where, entry.type, entry.value)) continue
         yield { ...entry, concurrent } as EntryRead & EntryRow<Schemas>
-        if (++count === most) return
+        if (++count === maxEntries) return
       }
     }
   }
@@ -128,7 +128,7 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
     return answer && { ...answer, concurrent: answer.concurrent ?? [] }
   }
 
-  /** Does the entry exist? */
+  /** Reports whether the entry exists. */
   async has(key: string): Promise<boolean> {
     try {
       return (await this.access.ask('get', { key: checkKey(key) })) !== undefined

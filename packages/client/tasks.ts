@@ -12,14 +12,16 @@ import type {
   TaskQuery,
 } from '../../src/tasks/task-operations.ts'
 import type { TaskView } from '../../src/tasks/view.ts'
-import type { AnswerOf, CallName, Given } from '../../src/service/calls.ts'
+import type { ResponseOf, CallName, CallInput } from '../../src/service/calls.ts'
 import type { KeyedOperation } from '../../src/service/writes.ts'
 import { call } from './call.ts'
 import { checkJson } from './json.ts'
 import type { RemoteSpaceAccess } from './space-access.ts'
 import { stageOperations, type ClientTransaction } from './transaction.ts'
 
-/** Every request may be sent again after a lost connection: the node recognises it by its content, or by its name. */
+/**
+ * Every request is safe to resend after a lost connection: the node deduplicates it by its content or its request id.
+ */
 export class ClientTasks implements TaskDoor<ClientTransaction> {
   readonly #access: RemoteSpaceAccess
 
@@ -29,24 +31,24 @@ export class ClientTasks implements TaskDoor<ClientTransaction> {
 
   async add(id: string, task: NewTask, options: Pick<BeginOptions, 'for'> = {}): Promise<boolean> {
     checkJson(task)
-    return (await this.#ask('addTask', { task: id, ...task, ...options })).added
+    return (await this.#request('addTask', { task: id, ...task, ...options })).added
   }
 
-  async next(names: readonly string[], given: NextOptions = {}): Promise<TakenTask | undefined> {
-    const { signal, id, isRemote: _always, ...options } = given
+  async next(names: readonly string[], input: NextOptions = {}): Promise<TakenTask | undefined> {
+    const { signal, id, isRemote: _always, ...options } = input
     const request = options.request ?? randomId()
-    return (await this.#ask('nextTask', { names, task: id, ...options, request }, signal, true)).task
+    return (await this.#request('nextTask', { names, task: id, ...options, request }, signal, true)).task
   }
 
-  async begin(id: string, task: NewTask, given: BeginOptions = {}): Promise<TakenTask | undefined> {
+  async begin(id: string, task: NewTask, input: BeginOptions = {}): Promise<TakenTask | undefined> {
     checkJson(task)
-    const { isRemote: _always, ...options } = given
+    const { isRemote: _always, ...options } = input
     const request = options.request ?? randomId()
-    return (await this.#ask('beginTask', { task: id, ...task, ...options, request })).task
+    return (await this.#request('beginTask', { task: id, ...task, ...options, request })).task
   }
 
   async keep(id: string, attempt: string, note?: Value): Promise<void> {
-    await this.#ask('keepTask', { task: id, attempt, note })
+    await this.#request('keepTask', { task: id, attempt, note })
   }
 
   async write(
@@ -55,24 +57,24 @@ export class ClientTasks implements TaskDoor<ClientTransaction> {
     write: (tx: ClientTransaction) => void,
     request: string = randomId(),
   ): Promise<void> {
-    await this.#ask('writeForTask', { task: id, attempt, operations: this.#staged(write), request })
+    await this.#request('writeForTask', { task: id, attempt, operations: this.#staged(write), request })
   }
 
   async finish(id: string, attempt: string, outcome: Outcome, write?: (tx: ClientTransaction) => void): Promise<void> {
     const operations = write === undefined ? [] : this.#staged(write)
-    await this.#ask('finishTask', { task: id, attempt, ...outcome, ...(operations.length > 0 && { operations }) })
+    await this.#request('finishTask', { task: id, attempt, ...outcome, ...(operations.length > 0 && { operations }) })
   }
 
   async answer(id: string, answer: string, reason?: string): Promise<void> {
-    await this.#ask('answerTask', { task: id, answer, reason })
+    await this.#request('answerTask', { task: id, answer, reason })
   }
 
   async takeBack(id: string, workflow: string): Promise<string | undefined> {
-    return (await this.#ask('takeBackTask', { task: id, for: workflow })).behind
+    return (await this.#request('takeBackTask', { task: id, for: workflow })).behind
   }
 
   async release(id: string, from: string): Promise<void> {
-    await this.#ask('releaseTask', { task: id, from })
+    await this.#request('releaseTask', { task: id, from })
   }
 
   async get(
@@ -88,17 +90,17 @@ export class ClientTasks implements TaskDoor<ClientTransaction> {
     return { ...page, ...(next !== undefined && { next }) }
   }
 
-  /** The operations of a transaction that is a part of another request. */
+  /** Collects the operations of a transaction that is embedded in another request. */
   #staged(write: (tx: ClientTransaction) => void): readonly KeyedOperation[] {
     return stageOperations(write, this.#access.pending())
   }
 
-  #ask<Name extends CallName>(
+  #request<Name extends CallName>(
     name: Name,
-    args: Omit<Given<Name>, 'space' | 'agent'>,
+    args: Omit<CallInput<Name>, 'space' | 'agent'>,
     signal?: AbortSignal,
     isCancelled?: boolean,
-  ): Promise<AnswerOf<Name>> {
+  ): Promise<ResponseOf<Name>> {
     const { session, space, settings } = this.#access
     const agent = settings.agent === undefined ? {} : { agent: settings.agent }
     return call(session, name, { space, ...args, ...agent } as never, signal, isCancelled)

@@ -1,4 +1,4 @@
-/** A transaction of a client: operations that are gathered here and run by the node as a whole. */
+/** Client transactions: operations are staged here and executed atomically by the node. */
 import type { Arguments } from '../../src/crdt/types/arguments.ts'
 import type { Access } from '../../src/crdt/handles/access.ts'
 import { Handles } from '../../src/crdt/handles/handles.ts'
@@ -29,12 +29,15 @@ export class ClientTransaction<Schemas extends SpaceSchemas = SpaceSchemas> exte
   }
 }
 
-/** Runs the function of a transaction, and returns its operations. Each condition goes with the first write of its entry. */
+/**
+ * Runs a transaction's function and returns its operations. Each precondition is attached to the first write of its
+ * entry.
+ */
 export function stageOperations<Schemas extends SpaceSchemas>(
   work: (tx: ClientTransaction<Schemas>) => unknown,
-  whole: PendingWrite,
+  write: PendingWrite,
 ): readonly KeyedOperation[] {
-  const access = new StagedAccess(whole)
+  const access = new StagedAccess(write)
   let result: unknown
   try {
     result = work(new ClientTransaction<Schemas>(access))
@@ -47,15 +50,15 @@ export function stageOperations<Schemas extends SpaceSchemas>(
   }
   const { operations, expected } = access
   for (const [key, ifMatch] of expected) {
-    const at = operations.findIndex((operation) => operation.key === key)
-    if (at < 0) throw invalidOption(`expect: ${key} must also be written by this transaction`)
-    operations[at] = { ...(operations[at] as KeyedOperation), ifMatch }
+    const index = operations.findIndex((operation) => operation.key === key)
+    if (index < 0) throw invalidOption(`expect: ${key} must also be written by this transaction`)
+    operations[index] = { ...(operations[index] as KeyedOperation), ifMatch }
   }
   return operations
 }
 
-function refuse(what: string): never {
-  throw invalidOption(`${what} is not possible in a transaction of a client: the node runs it later`)
+function unsupported(feature: string): never {
+  throw invalidOption(`${feature} is not possible in a transaction of a client: the node runs it later`)
 }
 
 class StagedAccess implements Access<Remote> {
@@ -63,10 +66,10 @@ class StagedAccess implements Access<Remote> {
   /** Expected versions by key. */
   readonly expected: Map<string, string> = new Map()
   hasEnded = false
-  readonly #whole: PendingWrite
+  readonly #write: PendingWrite
 
-  constructor(whole: PendingWrite) {
-    this.#whole = whole
+  constructor(write: PendingWrite) {
+    this.#write = write
   }
 
   run(key: string, type: string, op: string, args: Arguments): ClientReceipt<unknown> {
@@ -80,17 +83,17 @@ class StagedAccess implements Access<Remote> {
 
   #add<Result>(operation: KeyedOperation): ClientReceipt<Result> {
     if (this.hasEnded) throw invalidOption('the transaction has ended, and its handles can no longer be used')
-    const at = this.operations.push(operation) - 1
-    return new ClientReceipt(this.#whole, 0, ({ results }) => results?.[at] ?? undefined, true)
+    const index = this.operations.push(operation) - 1
+    return new ClientReceipt(this.#write, 0, ({ results }) => results?.[index] ?? undefined, true)
   }
 
   readonly bytes: typeof base64Of = base64Of
-  readonly read = (): never => refuse('reading')
-  readonly newest = (): never => refuse('reading')
-  readonly siblings = (): never => refuse('reading')
-  readonly history = (): never => refuse('history')
-  readonly watchKey = (): never => refuse('watch')
-  readonly until = (): never => refuse('hold')
-  readonly steadyMs = (): never => refuse('hold')
-  readonly checkWaiting: typeof refuse = refuse
+  readonly read = (): never => unsupported('reading')
+  readonly newest = (): never => unsupported('reading')
+  readonly siblings = (): never => unsupported('reading')
+  readonly history = (): never => unsupported('history')
+  readonly watchKey = (): never => unsupported('watch')
+  readonly until = (): never => unsupported('hold')
+  readonly steadyMs = (): never => unsupported('hold')
+  readonly checkWaiting: typeof unsupported = unsupported
 }

@@ -1,10 +1,11 @@
 /**
- * A watch that continues across connections. It keeps the token of the last event and resumes from there on each new
- * connection. So no change is lost, but one may be delivered twice.
+ * A watch that survives reconnection. It keeps the token of the last event and resumes from it on each new connection,
+ * so delivery is at-least-once.
  *
- * Its queue is bounded. While the reader is slow, the node is asked to stop, and later to resume after the last token. Events
- * that the node's own queue dropped are fetched again in the same way. So a reader sees a `gap` only if the node's log no
- * longer reaches back, or if a node with another history answers.
+ * Its queue is bounded. While the reader is slow, the watch is stopped at the node and later resumed from the last
+ * token. Events that the node's own queue dropped are fetched again in the same way. A reader therefore sees a `gap`
+ * only if the node's log has been pruned past the token, or if the client reconnects to a node with a different
+ * history.
  */
 import { SkeinError } from '../../src/base/errors.ts'
 import { checkOptions } from '../../src/base/options.ts'
@@ -19,11 +20,11 @@ interface WatchedRange {
   readonly key?: string
 }
 
-/** Events that wait for the reader, and the approximate characters of their values. Guesses. */
-const queueMost = 8192
-const queueCharacters = 8_388_608
-/** The token of a space's beginning, for a watch that started before the space existed. */
-const beginning = 'w0'
+/** Limits on the queued events, and on the approximate length of their values. Untuned. */
+const maxQueuedEvents = 8192
+const maxQueuedCharacters = 8_388_608
+/** The token for the start of a space, used by a watch that began before the space existed. */
+const initialToken = 'w0'
 
 export class ClientWatch extends LinkWatch<WatchEvent> {
   readonly #host: WatchHost
@@ -31,10 +32,10 @@ export class ClientWatch extends LinkWatch<WatchEvent> {
   readonly #options: Pick<WatchOptions, 'values' | 'remote'>
   /** The token to resume from; undefined until the node has reported where the watch began. */
   #token: string | undefined
-  /** The reader is slow, and the node was asked to stop. */
+  /** True while the watch is stopped at the node because the reader is slow. */
   #isPaused = false
-  /** The position is lost. The watch reports a gap when it starts again. */
-  #isAstray = false
+  /** True if the position was lost. The watch reports a gap when it restarts. */
+  #isPositionLost = false
   /** Characters of the values in the queue. */
   #characters = 0
 
@@ -51,7 +52,7 @@ export class ClientWatch extends LinkWatch<WatchEvent> {
   protected override take(): WatchEvent | undefined {
     const event = super.take()
     if (event !== undefined) this.#characters -= lengthOf(event)
-    if (this.#isPaused && this.queue.length <= queueMost / 2 && this.#characters <= queueCharacters / 2) {
+    if (this.#isPaused && this.queue.length <= maxQueuedEvents / 2 && this.#characters <= maxQueuedCharacters / 2) {
       this.#isPaused = false
       this.ask()
     }
@@ -63,7 +64,7 @@ export class ClientWatch extends LinkWatch<WatchEvent> {
     return { do: 'watch', ...this.#range, ...this.#options, groups: true, since: this.#token }
   }
 
-  /** The node leaves out the values of documents and large entries. */
+  /** Returns the next event. The node omits the values of documents and large entries, so those are fetched here. */
   override async next(): Promise<IteratorResult<WatchEvent, void>> {
     const result = await super.next()
     const event = result.value
@@ -71,7 +72,9 @@ export class ClientWatch extends LinkWatch<WatchEvent> {
     return { done: false, value: { ...event, value: await this.#valueOf(event) } }
   }
 
-  /** Undefined if the entry was deleted meanwhile, or is too large for one answer. */
+  /**
+   * Fetches an event's value. Returns undefined if the entry has since been deleted, or is too large for one response.
+   */
   async #valueOf(event: EntryChanged): Promise<unknown> {
     const { space, key, type } = event
     try {
@@ -84,23 +87,23 @@ export class ClientWatch extends LinkWatch<WatchEvent> {
     return this.#valueOf(event)
   }
 
-  protected override started(answer: unknown): void {
-    const { token } = answer as { readonly token?: unknown }
+  protected override started(response: unknown): void {
+    const { token } = response as { readonly token?: unknown }
     if (typeof token === 'string') {
-      if (this.#isAstray) this.push({ kind: 'gap', space: this.#range.space, cause: 'restored', token })
+      if (this.#isPositionLost) this.push({ kind: 'gap', space: this.#range.space, cause: 'restored', token })
       this.#token ??= token
     }
-    this.#isAstray = false
+    this.#isPositionLost = false
   }
 
   protected override interrupted(): void {
-    // The node may have sent changes, but its answer with the starting token was lost.
-    if (this.#token === undefined) this.#isAstray = true
+    // The node may have started the watch, but its response with the starting token was lost.
+    if (this.#token === undefined) this.#isPositionLost = true
   }
 
   protected override missing(): void {
-    if (this.#token !== undefined && this.#token !== beginning) this.#isAstray = true
-    this.#token = beginning
+    if (this.#token !== undefined && this.#token !== initialToken) this.#isPositionLost = true
+    this.#token = initialToken
     this.isReady()
   }
 
@@ -116,7 +119,7 @@ export class ClientWatch extends LinkWatch<WatchEvent> {
     if (this.#options.remote === true && event.kind === 'change' && event.local) return
     this.#characters += lengthOf(event)
     this.push(event)
-    if (this.queue.length < queueMost && this.#characters < queueCharacters) return
+    if (this.queue.length < maxQueuedEvents && this.#characters < maxQueuedCharacters) return
     this.#isPaused = true
     this.stopHere()
   }

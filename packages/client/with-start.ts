@@ -1,14 +1,16 @@
-/** The exports of `skein/client` where the whole package is installed: `connect` starts the node of this place if none runs. */
+/**
+ * The exports of `skein/client` when the full package is installed: `connect` starts the local node if none is running.
+ */
 import { reach } from '../cli/reach-node.ts'
 import { connect as connectTo } from './index.ts'
 import type { ConnectOptions, SkeinClient } from './client.ts'
 
 export * from './exports.ts'
 
-/** Connects to the node that is named, else to the one that the commands use here. It is started when needed. */
+/** Connects to the named node, or else to the one that the CLI would use here, starting it if necessary. */
 export async function connect(options: ConnectOptions = {}): Promise<SkeinClient> {
   if (options.node !== undefined) return connectTo(options)
   const { SKEIN_TOKEN: token, SKEIN_AGENT: agent } = process.env
-  const own = { ...(token && { token }), ...(agent && { agent }), ...options }
-  return reach({ environment: process.env, text: () => undefined }, own)
+  const withEnvironment = { ...(token && { token }), ...(agent && { agent }), ...options }
+  return reach({ environment: process.env, text: () => undefined }, withEnvironment)
 }

@@ -1,8 +1,8 @@
-/** The states of agents as shapes and words. */
+/** The icon and label of each agent state. */
 import type { AgentState } from '../agents/agent-view.ts'
 import type { Shape } from './parts.ts'
 
-/** In the order of the list. */
+/** In display order. */
 export const agentStateMarks = [
   { state: 'stuck', shape: 'warn', says: 'Stuck' },
   { state: 'working', shape: 'run', says: 'Works' },

@@ -1,22 +1,22 @@
-/** Asks for the name to record with decisions, once, where no token says it. */
+/** Prompts once for the name to record with decisions, if no token supplies one. */
 import { signal } from '@preact/signals'
 import type { VNode } from 'preact'
 import { Dialog } from './dialog.ts'
 import { html } from './html.ts'
 import { myName, setMyName } from './name.ts'
 
-const waiting = signal<(() => void) | undefined>(undefined)
+const pendingAction = signal<(() => void) | undefined>(undefined)
 
-/** Runs it at once if the name is known, otherwise after it was given. */
-export function named(run: () => void): void {
-  if (myName() === undefined) waiting.value = run
+/** Runs the action immediately if the user's name is known, and otherwise after prompting for it. */
+export function withUserName(run: () => void): void {
+  if (myName() === undefined) pendingAction.value = run
   else run()
 }
 
 export function AskName(): VNode | null {
-  const run = waiting.value
+  const run = pendingAction.value
   if (run === undefined) return null
-  const close = (): void => void (waiting.value = undefined)
+  const close = (): void => void (pendingAction.value = undefined)
   const save = (event: Event): void => {
     event.preventDefault()
     setMyName((event.target as HTMLFormElement).querySelector('input')?.value ?? '')

@@ -1,27 +1,30 @@
-/** A change that the user has asked for, and what became of it. */
+/** A hook that sends a write requested by the user and tracks its state. */
 import { useState } from 'preact/hooks'
-import type { AnswerOf, Asking, CallName, Given } from '../../src/service/calls.ts'
+import type { ResponseOf, CallParameters, CallName, CallInput } from '../../src/service/calls.ts'
 import { write, type Problem } from './live.ts'
-import { asMe } from './name.ts'
+import { agentArgument } from './name.ts'
 
-interface Change {
-  /** Resolves with the answer, or with undefined after a problem. */
-  readonly run: <Name extends CallName>(what: Name, args: Given<Name>) => Promise<AnswerOf<Name> | undefined>
+interface ChangeHandle {
+  /** Resolves with the response, or with undefined if the request failed. */
+  readonly run: <Name extends CallName>(operation: Name, args: CallInput<Name>) => Promise<ResponseOf<Name> | undefined>
   readonly isBusy: boolean
   readonly problem: Problem | undefined
 }
 
-export function useChange(): Change {
+export function useChange(): ChangeHandle {
   const [state, setState] = useState<{ readonly isBusy: boolean; readonly problem?: Problem }>({ isBusy: false })
   return {
     isBusy: state.isBusy,
     problem: state.problem,
-    async run(what, args) {
+    async run(operation, args) {
       setState({ isBusy: true })
       try {
-        const answer = await write(what, ...([{ ...Object(args), ...asMe() }] as unknown as Asking<typeof what>))
+        const response = await write(
+          operation,
+          ...([{ ...Object(args), ...agentArgument() }] as unknown as CallParameters<typeof operation>),
+        )
         setState({ isBusy: false })
-        return answer
+        return response
       } catch (error) {
         setState({ isBusy: false, problem: error as Problem })
         return undefined

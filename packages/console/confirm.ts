@@ -1,10 +1,13 @@
-/** The end of every form that changes something: a reason, and a button that names the change. `Ctrl Enter` presses it. */
+/**
+ * The footer of every form that makes a change: a reason field, and a button that names the change. `Ctrl Enter`
+ * submits it.
+ */
 import type { VNode } from 'preact'
 import { useState } from 'preact/hooks'
 import type { AnyCall } from '../../src/service/calls.ts'
-import { named } from './ask-name.ts'
+import { withUserName } from './ask-name.ts'
 import { useChange } from './change.ts'
-import { Line } from './form.ts'
+import { TextField } from './form.ts'
 import { html } from './html.ts'
 import { useKeys } from './keys.ts'
 import { connection } from './live.ts'
@@ -24,29 +27,35 @@ export function Confirm({
   /** The request, without its reason. */
   readonly what: AnyCall['what']
   readonly args: AnyCall['args']
-  /** Requests that have to succeed before. They may be repeated. */
+  /** Requests that must succeed first. They may be sent more than once. */
   readonly first?: readonly (readonly [AnyCall['what'], AnyCall['args']])[]
   readonly done: () => void
 }): VNode {
   const [reason, setReason] = useState('')
   const change = useChange()
   const isLive = connection.value.kind === 'live'
-  const isOff = !isReady || change.isBusy || !isLive
+  const isDisabled = !isReady || change.isBusy || !isLive
   const send = async (): Promise<void> => {
-    const why = reason.trim()
-    for (const [one, its] of [...first, [what, args] as const]) {
-      if ((await change.run(one, { ...its, ...(why !== '' && { reason: why }) } as never)) === undefined) return
+    const trimmedReason = reason.trim()
+    for (const [operation, operationArgs] of [...first, [what, args] as const]) {
+      if (
+        (await change.run(operation, {
+          ...operationArgs,
+          ...(trimmedReason !== '' && { reason: trimmedReason }),
+        } as never)) === undefined
+      )
+        return
     }
     done()
   }
   const press = (): void => {
-    if (!isOff) named(() => void send())
+    if (!isDisabled) withUserName(() => void send())
   }
   useKeys({ 'Ctrl+Enter': { says: does, press } })
-  return html`<${Line} id="why" label="Reason" value=${reason} set=${setReason} />
+  return html`<${TextField} id="why" label="Reason" value=${reason} set=${setReason} />
     ${change.problem && html`<${Failure} problem=${change.problem} />`}
     <div class="ends">
-      <button type="button" class="btn main" disabled=${isOff} onClick=${press}>${does} <kbd>Ctrl ↵</kbd></button>
+      <button type="button" class="btn main" disabled=${isDisabled} onClick=${press}>${does} <kbd>Ctrl ↵</kbd></button>
       ${!isLive && html`<span class="small soft">Waits until the node is back.</span>`}
     </div>`
 }

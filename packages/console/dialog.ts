@@ -1,4 +1,4 @@
-/** A window over the page. The browser keeps the focus in it, and closes it with Escape. */
+/** A modal dialog. The browser traps the focus in it and closes it on Escape. */
 import type { VNode } from 'preact'
 import { html } from './html.ts'
 import { useCover, useKeys } from './keys.ts'
@@ -11,7 +11,7 @@ export function Dialog({
 }: {
   readonly title: string
   readonly close: () => void
-  /** Those of its caller would be covered. */
+  /** Shortcuts that stay active in the dialog, which masks those of its parent. */
   readonly keys?: Parameters<typeof useKeys>[0]
   readonly children: unknown
 }): VNode {

@@ -1,30 +1,30 @@
-/** `/`: finds a screen, a decision, an agent or a node by its name, and entries and tasks by any text in them. */
+/** The `/` search: finds a screen, decision, agent or node by name, and entries and tasks by their text. */
 import { useSignal } from '@preact/signals'
 import type { VNode } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
 import type { FoundEntry } from '../../src/service/find.ts'
 import { Dialog } from './dialog.ts'
 import { html } from './html.ts'
-import { useAnswer } from './loaded.ts'
+import { useQuery } from './loaded.ts'
 import { Icon, type IconName } from './parts.ts'
 import { go, to } from './route.ts'
 
-interface Found {
+interface SearchResult {
   readonly icon: IconName
   readonly says: string
   readonly more?: string
   readonly href: string
 }
 
-interface Place {
+interface NavItem {
   readonly name: IconName
   readonly says: string
   readonly key: string
-  /** Only if it has something to show: see `screens` of `health`. */
+  /** Shown only if it has content: see `screens` in the `health` response. */
   readonly isOptional?: true
 }
 
-export const places: readonly Place[] = [
+export const navItems: readonly NavItem[] = [
   { name: 'now', says: 'Now', key: 'n' },
   { name: 'inbox', says: 'Decisions', key: 'i' },
   { name: 'fleet', says: 'Fleet', key: 'f' },
@@ -36,20 +36,21 @@ export const places: readonly Place[] = [
   { name: 'audit', says: 'Audit', key: 'a', isOptional: true },
 ]
 
-/** Their addresses keep the moment that is shown. */
-const placesNow = (): readonly Found[] => places.map(({ name, says }) => ({ icon: name, says, href: to([name]) }))
+/** Built on demand, so that the links keep the point in time being viewed. */
+const screenResults = (): readonly SearchResult[] =>
+  navItems.map(({ name, says }) => ({ icon: name, says, href: to([name]) }))
 
-const shownOfEach = 5
+const maxResultsPerKind = 5
 
 export function Find({ close }: { readonly close: () => void }): VNode {
   const text = useSignal('')
-  const at = useSignal(0)
-  const wanted = text.value.trim()
-  const { found, isLooking } = useFound(wanted)
-  const chosen = found[Math.min(at.value, found.length - 1)]
-  const open = (one: Found | undefined): void => {
-    if (one === undefined) return
-    go(one.href)
+  const selectedIndex = useSignal(0)
+  const query = text.value.trim()
+  const { found, isLooking } = useSearchResults(query)
+  const chosen = found[Math.min(selectedIndex.value, found.length - 1)]
+  const open = (result: SearchResult | undefined): void => {
+    if (result === undefined) return
+    go(result.href)
     close()
   }
   const press = (event: KeyboardEvent): void => {
@@ -57,7 +58,7 @@ export function Find({ close }: { readonly close: () => void }): VNode {
     if (step === undefined && event.key !== 'Enter') return
     event.preventDefault()
     if (step === undefined) open(chosen)
-    else at.value = Math.max(0, Math.min(found.length - 1, at.value + step))
+    else selectedIndex.value = Math.max(0, Math.min(found.length - 1, selectedIndex.value + step))
   }
   return html`<${Dialog} title="Find or go to" close=${close}>
     <input
@@ -71,15 +72,15 @@ export function Find({ close }: { readonly close: () => void }): VNode {
       value=${text.value}
       onInput=${(event: Event) => {
         text.value = (event.target as HTMLInputElement).value
-        at.value = 0
+        selectedIndex.value = 0
       }}
       onKeyDown=${press}
     />
     <ul id="found" class="found" role="listbox">
       ${found.map(
-        (one) =>
-          html`<li role="option" aria-selected=${String(one === chosen)} onClick=${() => open(one)}>
-            <${Icon} name=${one.icon} /><span>${one.says}</span><span class="faint">${one.more}</span>
+        (result) =>
+          html`<li role="option" aria-selected=${String(result === chosen)} onClick=${() => open(result)}>
+            <${Icon} name=${result.icon} /><span>${result.says}</span><span class="faint">${result.more}</span>
           </li>`,
       )}
     </ul>
@@ -87,30 +88,30 @@ export function Find({ close }: { readonly close: () => void }): VNode {
   <//>`
 }
 
-/** A search reads all entries, so it begins when the typing pauses. A guess. */
-const pauseMs = 250
+/** A search scans all entries, so it waits for a pause in typing. Untuned. */
+const debounceMs = 250
 
-function useFound(typed: string): { readonly found: readonly Found[]; readonly isLooking: boolean } {
-  const isFor = (name: string): boolean => name.toLowerCase().includes(typed.toLowerCase())
-  const [wanted, setWanted] = useState('')
+function useSearchResults(typed: string): { readonly found: readonly SearchResult[]; readonly isLooking: boolean } {
+  const matches = (name: string): boolean => name.toLowerCase().includes(typed.toLowerCase())
+  const [query, setQuery] = useState('')
   useEffect(() => {
-    const timer = setTimeout(() => setWanted(typed), pauseMs)
+    const timer = setTimeout(() => setQuery(typed), debounceMs)
     return () => clearTimeout(timer)
   }, [typed])
-  const hasText = wanted !== ''
-  const agents = useAnswer(hasText ? 'agents' : undefined, {
+  const hasText = query !== ''
+  const agents = useQuery(hasText ? 'agents' : undefined, {
     limit: 1_000,
   })
-  const conflicts = useAnswer(hasText ? 'conflicts' : undefined, { limit: 100 })
-  const status = useAnswer(hasText ? 'peers' : undefined)
-  const entries = useAnswer(hasText ? 'find' : undefined, { text: wanted, limit: shownOfEach })
-  const names = [...new Set(agents.value?.agents.map(({ agent }) => agent))].filter(isFor)
+  const conflicts = useQuery(hasText ? 'conflicts' : undefined, { limit: 100 })
+  const status = useQuery(hasText ? 'peers' : undefined)
+  const entries = useQuery(hasText ? 'find' : undefined, { text: query, limit: maxResultsPerKind })
+  const names = [...new Set(agents.value?.agents.map(({ agent }) => agent))].filter(matches)
   const taskOf = ({ key }: FoundEntry): string => key.slice('task/'.length)
-  const found: readonly Found[] = [
-    ...placesNow().filter(({ says }) => isFor(says)),
+  const found: readonly SearchResult[] = [
+    ...screenResults().filter(({ says }) => matches(says)),
     ...(conflicts.value?.conflicts ?? [])
-      .filter(({ id, summary }) => hasText && (id.startsWith(wanted) || isFor(summary)))
-      .slice(0, shownOfEach)
+      .filter(({ id, summary }) => hasText && (id.startsWith(query) || matches(summary)))
+      .slice(0, maxResultsPerKind)
       .map(
         ({ id, summary, space }) =>
           ({ icon: 'inbox', says: summary, more: space, href: to(['conflict', id], { space }) }) as const,
@@ -120,22 +121,22 @@ function useFound(typed: string): { readonly found: readonly Found[]; readonly i
         ({ icon: 'data', says: key, more: says ?? space, href: to(['data', space, key]) }) as const,
     ),
     ...(entries.value?.tasks ?? []).map(
-      (one) =>
+      (task) =>
         ({
           icon: 'work',
-          says: taskOf(one),
-          more: one.says ?? one.space,
-          href: to(['work', one.space, taskOf(one)]),
+          says: taskOf(task),
+          more: task.says ?? task.space,
+          href: to(['work', task.space, taskOf(task)]),
         }) as const,
     ),
-    ...names.slice(0, shownOfEach).map((says) => ({ icon: 'fleet', says, href: to(['agent', says]) }) as const),
+    ...names.slice(0, maxResultsPerKind).map((says) => ({ icon: 'fleet', says, href: to(['agent', says]) }) as const),
     ...(status.value?.peers ?? [])
-      .filter(({ node, name = '' }) => hasText && (node.startsWith(wanted) || isFor(name)))
-      .slice(0, shownOfEach)
+      .filter(({ node, name = '' }) => hasText && (node.startsWith(query) || matches(name)))
+      .slice(0, maxResultsPerKind)
       .map(({ node, name = node }) => ({ icon: 'fleet', says: name, more: 'node', href: to(['node', node]) }) as const),
   ]
-  const isMissing = [agents, conflicts, entries].some(
+  const isPending = [agents, conflicts, entries].some(
     ({ value, problem }) => value === undefined && problem === undefined,
   )
-  return { found, isLooking: typed !== wanted || (hasText && isMissing) }
+  return { found, isLooking: typed !== query || (hasText && isPending) }
 }

@@ -1,24 +1,24 @@
-/** Parts of forms: options with their keys, what follows from the chosen one, and a line of text. */
+/** Form components: a radio group with keyboard shortcuts, the consequences of the selection, and a text field. */
 import type { ComponentChildren, VNode } from 'preact'
 import { html } from './html.ts'
 import { Mark, type Shape } from './parts.ts'
 
-export interface Way {
-  /** On the keyboard. */
+export interface RadioOption {
+  /** The keyboard shortcut. */
   readonly key: string
   readonly says: string
   readonly more?: string | undefined
 }
 
-export function Ways({
+export function RadioOptions({
   legend,
   of,
   chosen,
   choose,
 }: {
-  /** For readers of the screen. */
+  /** For screen readers. */
   readonly legend: string
-  readonly of: readonly Way[]
+  readonly of: readonly RadioOption[]
   readonly chosen: string | undefined
   readonly choose: (key: string) => void
 }): VNode {
@@ -35,7 +35,7 @@ export function Ways({
   </fieldset>`
 }
 
-export function Then({
+export function Consequences({
   title = 'What happens then',
   of,
 }: {
@@ -50,8 +50,8 @@ export function Then({
   </div>`
 }
 
-/** Other properties are those of the input. */
-export function Line({
+/** A labelled text input. Other properties are passed to the `<input>`. */
+export function TextField({
   id,
   label,
   set,

@@ -1,27 +1,32 @@
 /**
- * Builds elements from templates. Every text comes from agents or may do so. Therefore control characters and marks that
- * change the direction of text are made visible here, for all elements and attributes, and very long texts are cut.
+ * Builds elements from templates. Any text may come from an agent and is therefore untrusted: for all elements and
+ * attributes, control and bidirectional-formatting characters are made visible and very long strings are truncated.
  */
 import htm from 'htm'
 import { h, type ComponentChildren, type VNode } from 'preact'
 
-/** Enough for a long sentence. `<pre>` shows values, and takes more. Both are guesses. */
-const usualLength = 1_000
-const valueLength = 65_536
+/** Length limits: a long sentence by default, and more in `<pre>`, which shows values. Untuned. */
+const defaultMaxLength = 1_000
+const maxValueLength = 65_536
 
-/** Control characters but line breaks and tabs, marks of direction, and characters without width. */
+/** Control characters (newline and tab are exempted below), bidirectional marks and zero-width characters. */
 const invisible =
   /[\p{Cc}\p{Zl}\p{Zp}\u00ad\u061c\u115f\u180e\u200b\u200e\u200f\u202a-\u202e\u2060-\u206f\ufeff\ufff9-\ufffb\u{e0000}-\u{e007f}]/gu
 
-export function shownText(text: string, length = usualLength): string {
-  const cut = text.length > length ? `${text.slice(0, length).replace(/[\ud800-\udbff]$/, '')}…` : text
-  return cut.replaceAll(invisible, (one) =>
-    one === '\n' || one === '\t' ? one : `‹U+${(one.codePointAt(0) ?? 0).toString(16).toUpperCase().padStart(4, '0')}›`,
+export function sanitizeText(text: string, length = defaultMaxLength): string {
+  const truncated = text.length > length ? `${text.slice(0, length).replace(/[\ud800-\udbff]$/, '')}…` : text
+  return truncated.replaceAll(invisible, (character) =>
+    character === '\n' || character === '\t'
+      ? character
+      : `‹U+${(character.codePointAt(0) ?? 0).toString(16).toUpperCase().padStart(4, '0')}›`,
   )
 }
 
-/** Typed text, addresses, and the lines of pictures. None of them is shown as text. */
-const asGiven: ReadonlySet<string> = new Set(['value', 'href', 'd'])
+/**
+ * Attributes that are passed through unchanged: user input, URLs and SVG path data. None of them is rendered as text
+ * content.
+ */
+const verbatimAttributes: ReadonlySet<string> = new Set(['value', 'href', 'd'])
 
 type Properties = Readonly<Record<string, unknown>>
 
@@ -29,15 +34,15 @@ function element(type: string, properties: Properties | null, ...children: Compo
   if (typeof type !== 'string') return h(type, properties, ...children)
   const safe = Object.entries(properties ?? {}).map(([name, value]) => [
     name,
-    typeof value === 'string' && !asGiven.has(name) ? shownText(value) : value,
+    typeof value === 'string' && !verbatimAttributes.has(name) ? sanitizeText(value) : value,
   ])
-  const length = type === 'pre' ? valueLength : usualLength
-  return h(type, Object.fromEntries(safe), ...children.map((child) => visible(child, length))) as VNode
+  const length = type === 'pre' ? maxValueLength : defaultMaxLength
+  return h(type, Object.fromEntries(safe), ...children.map((child) => sanitizeChild(child, length))) as VNode
 }
 
-function visible(child: ComponentChildren, length: number): ComponentChildren {
-  if (Array.isArray(child)) return child.map((one: ComponentChildren) => visible(one, length))
-  return typeof child === 'string' ? shownText(child, length) : child
+function sanitizeChild(child: ComponentChildren, length: number): ComponentChildren {
+  if (Array.isArray(child)) return child.map((item: ComponentChildren) => sanitizeChild(item, length))
+  return typeof child === 'string' ? sanitizeText(child, length) : child
 }
 
 export const html = htm.bind(element as never) as (

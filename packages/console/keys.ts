@@ -1,45 +1,48 @@
-/** Keys of the screens. A key selects or opens something. Only `Ctrl Enter` changes anything outside. */
+/** Keyboard shortcuts. A shortcut only selects or opens something; only `Ctrl Enter` submits a change. */
 import { signal } from '@preact/signals'
 import { useLayoutEffect, useRef, useState } from 'preact/hooks'
 
-interface Key {
+interface Shortcut {
   readonly says: string
   readonly press: () => void
 }
 
-const offName = 'skein-keys-off'
+const storageKey = 'skein-keys-off'
 
-export const areKeysOff = signal(localStorage.getItem(offName) !== null)
-const layers = new Set<{ readonly keys: () => Readonly<Record<string, Key>>; readonly isCover: boolean }>()
+export const areKeysOff = signal(localStorage.getItem(storageKey) !== null)
+const layers = new Set<{ readonly keys: () => Readonly<Record<string, Shortcut>>; readonly isCover: boolean }>()
 
 export function setKeysOff(isOff: boolean): void {
   areKeysOff.value = isOff
-  if (isOff) localStorage.setItem(offName, '1')
-  else localStorage.removeItem(offName)
+  if (isOff) localStorage.setItem(storageKey, '1')
+  else localStorage.removeItem(storageKey)
 }
 
-/** The keys work as soon as the component is drawn, above those of the components around it. */
-function useLayer(keys: () => Readonly<Record<string, Key>>, isCover: boolean = false): void {
+/**
+ * Adds a layer of shortcuts. It is active from the component's first render, and takes precedence over those of
+ * enclosing components.
+ */
+function useLayer(keys: () => Readonly<Record<string, Shortcut>>, isCover: boolean = false): void {
   const [layer] = useState({ keys, isCover })
   layers.add(layer)
   useLayoutEffect(() => () => void layers.delete(layer), [])
 }
 
-/** The keys of a component while it is shown. Names are those of `KeyboardEvent.key`, and `Ctrl+Enter`. */
-export function useKeys(keys: Readonly<Record<string, Key>>): void {
+/** Registers shortcuts while a component is mounted. Names are values of `KeyboardEvent.key`, or `Ctrl+Enter`. */
+export function useKeys(keys: Readonly<Record<string, Shortcut>>): void {
   const latest = useRef(keys)
   latest.current = keys
   useLayer(() => latest.current)
 }
 
-/** Keys of the page do nothing while this component covers it. Its own components still have theirs. */
+/** Disables the page's shortcuts while this component is mounted. Those of its descendants still work. */
 export function useCover(): void {
   useLayer(() => ({}), true)
 }
 
-/** All keys that work now, for the list that `?` shows. */
+/** Returns the registered shortcuts, for the list that `?` shows. */
 export function allKeys(): readonly (readonly [string, string])[] {
-  // Of two meanings of a key, the newer one counts.
+  // If a key is bound twice, the newer binding wins.
   return [
     ...new Map(
       [...layers].flatMap(({ keys }) => Object.entries(keys()).map(([key, { says }]) => [key, says] as const)),
@@ -47,8 +50,8 @@ export function allKeys(): readonly (readonly [string, string])[] {
   ]
 }
 
-/** `g` waits for the second key of a pair, such as `g f`. */
-let first = ''
+/** The pending prefix of a two-key sequence, such as `g f`. */
+let prefix = ''
 
 addEventListener('keydown', (event) => {
   const { key, ctrlKey, metaKey, altKey, target } = event
@@ -56,18 +59,18 @@ addEventListener('keydown', (event) => {
   if (!isEnter && (ctrlKey || metaKey || altKey || areKeysOff.value)) return
   const isField = target instanceof HTMLElement && target.matches('input:not([type=radio]), textarea, select')
   if (isField && !isEnter) {
-    // The first Escape leaves the field, the next one the screen. So no typed text is lost.
+    // The first Escape leaves the field and only the second leaves the screen, so that typed text is not lost.
     if (key === 'Escape') target.blur()
     return
   }
-  // Enter belongs to the link or button that has the focus.
+  // Leave Enter to the focused link or button.
   if (key === 'Enter' && !isEnter && target instanceof HTMLElement && target.matches('a, button, summary')) return
-  const name = isEnter ? 'Ctrl+Enter' : first + key
-  first = key === 'g' && first === '' ? 'g ' : ''
-  // The newest layer first: a dialog covers its screen.
-  const found = [...layers].reverse().find((layer) => layer.isCover || Object.hasOwn(layer.keys(), name))
-  const pressed = found?.keys()[name]
-  if (pressed === undefined) return
+  const name = isEnter ? 'Ctrl+Enter' : prefix + key
+  prefix = key === 'g' && prefix === '' ? 'g ' : ''
+  // Search the newest layer first: a dialog masks its screen.
+  const activeLayer = [...layers].reverse().find((layer) => layer.isCover || Object.hasOwn(layer.keys(), name))
+  const shortcut = activeLayer?.keys()[name]
+  if (shortcut === undefined) return
   event.preventDefault()
-  pressed.press()
+  shortcut.press()
 })

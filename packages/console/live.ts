@@ -1,16 +1,16 @@
 /**
- * The connection of the page to its node: one WebSocket for all requests and watches. The session of the client keeps it, and sends again what had
- * no answer.
+ * The page's connection to its node: one WebSocket for all requests and watches. The client's session maintains it, and
+ * resends requests that got no response.
  */
 import { signal } from '@preact/signals'
 import { errorTable, SkeinError } from '../../src/base/errors.ts'
 import { countText } from '../../src/base/readable.ts'
 import { dialFromWeb } from '../client/dial-from-web.ts'
-import type { Watching } from '../client/link-watch.ts'
+import type { WatchListener } from '../client/link-watch.ts'
 import { PendingWrite } from '../client/pending-writes.ts'
 import { Session, type StreamAddress } from '../client/reconnecting-session.ts'
 import { randomId } from '../../src/base/waiting/random-id.ts'
-import type { AnswerOf, Asking, CallName } from '../../src/service/calls.ts'
+import type { ResponseOf, CallParameters, CallName } from '../../src/service/calls.ts'
 import { moment } from './route.ts'
 
 export interface Problem {
@@ -26,22 +26,26 @@ type Connection =
   | { readonly kind: 'opening' }
   | { readonly kind: 'live' }
   | { readonly kind: 'lost'; readonly sinceMs: number }
-  /** The node needs a token, or refuses this one. */
+  /** The node requires a token, or rejects this one. */
   | { readonly kind: 'refused' }
 
 export const connection = signal<Connection>({ kind: 'opening' })
-/** Undefined until the node has answered. */
-export const me = signal<AnswerOf<'me'> | undefined>(undefined)
+/** The caller's identity and permissions. Undefined until the node has responded. */
+export const me = signal<ResponseOf<'me'> | undefined>(undefined)
 
 type Arguments = Readonly<Record<string, unknown>>
 type Listener = (event: unknown) => void
 
-const tokenName = 'skein-token'
+const tokenStorageKey = 'skein-token'
 
-/** As an error that can be thrown. */
-const thrown = (problem: Problem): Error & Problem => Object.assign(new Error(problem.detail), problem)
+/** Wraps a problem in a throwable error. */
+const toError = (problem: Problem): Error & Problem => Object.assign(new Error(problem.detail), problem)
 
-const earlier = thrown({ code: 'earlier', detail: 'An earlier moment cannot be changed', action: 'Go back to now.' })
+const pastIsReadOnly = toError({
+  code: 'earlier',
+  detail: 'An earlier moment cannot be changed',
+  action: 'Go back to now.',
+})
 
 const session = new Session({
   dial: dialFromWeb,
@@ -58,25 +62,25 @@ const session = new Session({
 })
 
 async function where(): Promise<StreamAddress> {
-  const token = sessionStorage.getItem(tokenName) ?? undefined
+  const token = sessionStorage.getItem(tokenStorageKey) ?? undefined
   const headers: Record<string, string> = token === undefined ? {} : { authorization: `Bearer ${token}` }
-  // A page is not told why a WebSocket was refused.
-  const answer = await fetch('v1/me', { headers }).catch(() => undefined)
-  if (answer?.status === 401) throw new SkeinError('unauthenticated', 'the node asks for a token')
-  if (answer?.ok === true) me.value = (await answer.json()) as AnswerOf<'me'>
+  // Probe over HTTP first, because a page cannot see why a WebSocket was rejected.
+  const response = await fetch('v1/me', { headers }).catch(() => undefined)
+  if (response?.status === 401) throw new SkeinError('unauthenticated', 'the node asks for a token')
+  if (response?.ok === true) me.value = (await response.json()) as ResponseOf<'me'>
   const url = new URL('v1/stream', document.baseURI)
   url.protocol = url.protocol.replace('http', 'ws')
   url.hash = ''
   return { target: { kind: 'tcp', url: url.href }, token }
 }
 
-/** The time by the clock of the node. */
+/** The current time by the node's clock. */
 export const presentNow = (): number => session.now()
-/** The same, or the earlier moment that is shown. */
+/** The point in time being viewed, or else the current time by the node's clock. */
 export const nodeNow = (): number => moment() ?? presentNow()
 
-/** Requests that can be answered as at an earlier moment. */
-const timed = new Set([
+/** Operations that support point-in-time reads. */
+const pointInTimeOperations = new Set([
   'agents',
   'budget',
   'budgets',
@@ -97,92 +101,102 @@ const timed = new Set([
   'task',
   'taskCounts',
 ])
-export const isTimed = (what: string): boolean => timed.has(what)
+export const supportsPointInTime = (operation: string): boolean => pointInTimeOperations.has(operation)
 
-/** Exchanges the code of the link from `skein ui` for a token, and connects. */
+/** Redeems the code from a `skein ui` link for a token, and connects. */
 export async function startSession(code: string | undefined): Promise<void> {
   if (code !== undefined) {
     const body = JSON.stringify({ code })
     const headers = { 'content-type': 'application/json' }
-    const answer = await fetch('v1/codes/redeem', { method: 'POST', headers, body }).catch(() => undefined)
-    if (answer?.ok) sessionStorage.setItem(tokenName, ((await answer.json()) as { readonly token: string }).token)
+    const response = await fetch('v1/codes/redeem', { method: 'POST', headers, body }).catch(() => undefined)
+    if (response?.ok)
+      sessionStorage.setItem(tokenStorageKey, ((await response.json()) as { readonly token: string }).token)
   }
   document.addEventListener('visibilitychange', () => {
-    for (const one of watches.values()) one.look()
+    for (const pageWatch of watches.values()) pageWatch.look()
   })
   session.dial()
 }
 
-/** Says which parts of the earlier moment the log does not have any more. */
+/** Names the parts of the viewed point in time that are no longer in the log. */
 export const missingParts = signal('')
 
-interface Missing {
+interface MissingHistory {
   readonly unknown?: number
   readonly without?: readonly string[]
 }
 
-function noteMissing({ unknown = 0, without = [] }: Missing): void {
+function noteMissing({ unknown = 0, without = [] }: MissingHistory): void {
   const parts = [...without, ...(unknown > 0 ? [countText(unknown, 'entry', 'entries')] : [])]
   if (parts.length > 0) missingParts.value = parts.join(', ')
 }
 
 function problemOf(error: unknown): Error & Problem {
   const { code, message: detail, hint: action } = error as SkeinError
-  return thrown({ code, detail, state: errorTable[code].state, action })
+  return toError({ code, detail, state: errorTable[code].state, action })
 }
 
-/** Asks the node. Rejects with a `Problem`. */
-export async function askNode<Name extends CallName>(what: Name, ...[args]: Asking<Name>): Promise<AnswerOf<Name>> {
-  const at = isTimed(what) ? moment() : undefined
-  const message = { do: what, ...(at !== undefined && { at }), ...Object(args) } as Arguments
-  const answer = await session.ask(message, 'read').catch((error: unknown) => {
+/** Sends a read to the node. Rejects with a `Problem`. */
+export async function queryNode<Name extends CallName>(
+  operation: Name,
+  ...[args]: CallParameters<Name>
+): Promise<ResponseOf<Name>> {
+  const at = supportsPointInTime(operation) ? moment() : undefined
+  const message = { do: operation, ...(at !== undefined && { at }), ...Object(args) } as Arguments
+  const response = await session.ask(message, 'read').catch((error: unknown) => {
     throw problemOf(error)
   })
-  if (at !== undefined) noteMissing(answer as Missing)
-  return answer as AnswerOf<Name>
+  if (at !== undefined) noteMissing(response as MissingHistory)
+  return response as ResponseOf<Name>
 }
 
-/** The node recognises a repeated change of a task by its content, and a hold that is set twice is the same. */
-const withoutNumber = ['addTask', 'answerTask', 'holdAgent', 'releaseAgent']
+/**
+ * Writes that need no sequence number: the node deduplicates task changes by their content, and setting a hold is
+ * idempotent.
+ */
+const idempotentWrites = ['addTask', 'answerTask', 'holdAgent', 'releaseAgent']
 
-/** Asks for a change. After a lost connection the request is repeated, and done once. */
-export async function write<Name extends CallName>(what: Name, ...[args]: Asking<Name>): Promise<AnswerOf<Name>> {
-  if (moment() !== undefined) throw earlier
-  if (withoutNumber.includes(what)) return askNode(what, ...([args] as Asking<Name>))
+/** Sends a write. It is resent after a lost connection, and applied only once. */
+export async function write<Name extends CallName>(
+  operation: Name,
+  ...[args]: CallParameters<Name>
+): Promise<ResponseOf<Name>> {
+  if (moment() !== undefined) throw pastIsReadOnly
+  if (idempotentWrites.includes(operation)) return queryNode(operation, ...([args] as CallParameters<Name>))
   try {
     const pending = new PendingWrite(session, { space: '', key: undefined })
-    pending.send({ do: what, ...(args as object) })
-    return (await pending.answerTo(0)) as unknown as AnswerOf<Name>
+    pending.send({ do: operation, ...(args as object) })
+    return (await pending.answerTo(0)) as unknown as ResponseOf<Name>
   } catch (error) {
     throw problemOf(error)
   }
 }
 
-/** By their messages. Components that watch the same thing share a watch. */
+/** Keyed by request, so that components with identical requests share one watch. */
 const watches = new Map<string, PageWatch>()
 
 /**
- * Watches as long as the page is visible, and conflicts always. The event is undefined after a reconnect or a gap: then
- * anything may have changed. Returns a function that ends it.
+ * Watches while the page is visible; conflicts are watched even while it is hidden. After a reconnect or a gap the
+ * listener gets undefined, meaning that anything may have changed. Returns a function that unsubscribes.
  */
 export function watch(message: Arguments, changed: Listener): () => void {
   const name = JSON.stringify(message)
-  const known = watches.get(name) ?? new PageWatch(message)
+  const pageWatch = watches.get(name) ?? new PageWatch(message)
   if (!watches.has(name)) {
-    watches.set(name, known)
-    session.addWatch(known)
+    watches.set(name, pageWatch)
+    session.addWatch(pageWatch)
   }
-  known.listeners.add(changed)
+  pageWatch.listeners.add(changed)
   return () => {
-    known.listeners.delete(changed)
-    if (known.listeners.size > 0) return
+    pageWatch.listeners.delete(changed)
+    if (pageWatch.listeners.size > 0) return
     watches.delete(name)
-    session.removeWatch(known)
-    known.close()
+    session.removeWatch(pageWatch)
+    pageWatch.close()
   }
 }
 
-class PageWatch implements Watching {
+class PageWatch implements WatchListener {
   readonly listeners: Set<Listener> = new Set()
   readonly #message: Arguments
   #id: number | undefined
@@ -202,10 +216,13 @@ class PageWatch implements Watching {
     this.#id = undefined
   }
 
-  /** Call this when the page has become visible, or is no longer. It may have been hidden for long, and show old news. */
+  /**
+   * Starts or stops the watch to match the page's visibility. A visible page also gets a gap, since its data may have
+   * gone stale while it was hidden.
+   */
   look(): void {
-    const isWanted = !document.hidden || this.#message['do'] === 'watchConflicts'
-    if (!isWanted) this.close()
+    const shouldWatch = !document.hidden || this.#message['do'] === 'watchConflicts'
+    if (!shouldWatch) this.close()
     else if (this.#isUp) this.#id ??= session.beginWatch(this, this.#message)
     if (this.#isUp && !document.hidden) this.told({ kind: 'gap' })
   }
@@ -220,7 +237,7 @@ class PageWatch implements Watching {
     this.#id = undefined
   }
 
-  /** The next connection, or the next event, makes up for it. */
+  /** No-ops: the next connection or event recovers. */
   begun(): void {}
   ended(): void {}
   fail(): void {}

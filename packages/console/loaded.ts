@@ -1,16 +1,16 @@
 /**
- * Answers of the node that components show, and that stay true while they are shown. Components that ask the same
- * question share one answer.
+ * Hooks that load data from the node and keep it fresh while it is displayed. Components that make the same query share
+ * one result.
  */
 import { signal, type Signal } from '@preact/signals'
 import { useEffect, useMemo, useRef } from 'preact/hooks'
-import { askNode, connection, isTimed, watch, type Problem } from './live.ts'
-import type { AnswerOf, Asking, CallName } from '../../src/service/calls.ts'
+import { queryNode, connection, supportsPointInTime, watch, type Problem } from './live.ts'
+import type { ResponseOf, CallParameters, CallName } from '../../src/service/calls.ts'
 import { moment } from './route.ts'
 
-export interface Loaded<Answer> {
-  /** The last answer, also while the next one is on its way or has failed. */
-  readonly value?: Answer
+export interface Loaded<Result> {
+  /** The latest result. It is kept while a refresh is pending, or if one has failed. */
+  readonly value?: Result
   readonly problem?: Problem
   readonly atMs?: number
 }
@@ -18,83 +18,93 @@ export interface Loaded<Answer> {
 type Arguments = Readonly<Record<string, unknown>>
 
 export interface Freshness {
-  /** Watches after whose events the answer may be another one, such as `{ do: 'watchConflicts' }`. */
+  /** Watches whose events trigger a refresh, such as `{ do: 'watchConflicts' }`. */
   readonly after?: readonly Arguments[]
-  /** Ask again at this interval while the page is visible. */
+  /** Also refresh at this interval while the page is visible. */
   readonly everyMs?: number
 }
 
-/** Events that come faster than this lead to one request. A guess: unnoticed, and cheap for the node. */
-const calmMs = 250
-/** After an answer that took long, the next request waits this many times as long, up to a limit. Guesses. */
-const calmFactor = 10
-const longestCalmMs = 3_000
-
-/** Those that are shown, and the last ones that were. A screen that is opened again shows what it had. */
-const shared = new Map<string, Asked>()
-/** A guess: some ten screens. */
-const mostKept = 50
+/**
+ * Minimum time between refreshes; events within it are coalesced. Untuned: imperceptible to the user, and cheap for the
+ * node.
+ */
+const minCooldownMs = 250
+/** After a slow response, the cooldown is this multiple of its latency, up to a maximum. Untuned. */
+const cooldownFactor = 10
+const maxCooldownMs = 3_000
 
 /**
- * Asks the node, and asks again when something has changed. Undefined asks nothing.
- *
- *     const { value, problem } = useAnswer('conflicts', { sort: 'due' }, { after: [{ do: 'watchConflicts' }] })
+ * The active queries and the most recently used inactive ones, so that a reopened screen shows its previous data
+ * immediately.
  */
-export function useAnswer<Name extends CallName>(
-  what: Name | undefined,
-  ...[args, freshness = {}]: Asking<Name, Freshness>
-): Loaded<AnswerOf<Name>> & { readonly again: () => void } {
-  const question = JSON.stringify([what, args ?? {}, freshness])
-  const read = what === undefined ? undefined : () => askNode(what, ...([args] as Asking<Name>))
-  return useLoaded(question, read, freshness, what !== undefined && isTimed(what))
+const queryCache = new Map<string, LiveQuery>()
+/** Enough for about ten screens. Untuned. */
+const maxInactiveQueries = 50
+
+/**
+ * Runs an operation on the node, and reruns it whenever its result may have changed. An undefined operation sends
+ * nothing.
+ *
+ *     const { value, problem } = useQuery('conflicts', { sort: 'due' }, { after: [{ do: 'watchConflicts' }] })
+ */
+export function useQuery<Name extends CallName>(
+  operation: Name | undefined,
+  ...[args, freshness = {}]: CallParameters<Name, Freshness>
+): Loaded<ResponseOf<Name>> & { readonly again: () => void } {
+  const cacheKey = JSON.stringify([operation, args ?? {}, freshness])
+  const read = operation === undefined ? undefined : () => queryNode(operation, ...([args] as CallParameters<Name>))
+  return useLoaded(cacheKey, read, freshness, operation !== undefined && supportsPointInTime(operation))
 }
 
-/** The list of troubles. The shell and several screens share the answer. */
-export const useHealth = (isWanted = true): ReturnType<typeof useAnswer<'health'>> =>
-  useAnswer(isWanted ? 'health' : undefined, {}, { after: [{ do: 'watchConflicts' }], everyMs: 5_000 })
+/** Loads the health report, which the shell and several screens share. */
+export const useHealth = (isEnabled = true): ReturnType<typeof useQuery<'health'>> =>
+  useQuery(isEnabled ? 'health' : undefined, {}, { after: [{ do: 'watchConflicts' }], everyMs: 5_000 })
 
-/** The same for what takes several requests. `name` names the answer. An earlier moment does not change. */
-export function useLoaded<Answer>(
+/**
+ * Like `useQuery`, for a result that takes several requests. `name` is its cache key. A point-in-time result is never
+ * refreshed, since the past does not change.
+ */
+export function useLoaded<Result>(
   name: string,
-  read: (() => Promise<Answer>) | undefined,
-  present: Freshness = {},
-  isAtMoment = true,
-): Loaded<Answer> & { readonly again: () => void } {
-  const at = isAtMoment ? moment() : undefined
-  const question = at === undefined ? name : `${at} ${name}`
-  const freshness = at === undefined ? present : {}
-  const asked = useMemo(() => {
-    const one = shared.get(question) ?? new Asked(read, freshness)
-    shared.set(question, one)
-    return one
-  }, [question])
+  read: (() => Promise<Result>) | undefined,
+  liveFreshness: Freshness = {},
+  isPointInTime = true,
+): Loaded<Result> & { readonly again: () => void } {
+  const at = isPointInTime ? moment() : undefined
+  const cacheKey = at === undefined ? name : `${at} ${name}`
+  const freshness = at === undefined ? liveFreshness : {}
+  const query = useMemo(() => {
+    const cached = queryCache.get(cacheKey) ?? new LiveQuery(read, freshness)
+    queryCache.set(cacheKey, cached)
+    return cached
+  }, [cacheKey])
   useEffect(() => {
-    asked.show()
+    query.show()
     return () => {
-      if (!asked.hide()) return
-      shared.delete(question)
-      shared.set(question, asked)
-      const hidden = [...shared].filter(([, one]) => one.isHidden)
-      for (const [oldest] of hidden.slice(0, -mostKept)) shared.delete(oldest)
+      if (!query.hide()) return
+      queryCache.delete(cacheKey)
+      queryCache.set(cacheKey, query)
+      const hidden = [...queryCache].filter(([, cached]) => cached.isHidden)
+      for (const [oldest] of hidden.slice(0, -maxInactiveQueries)) queryCache.delete(oldest)
     }
-  }, [asked])
-  const loaded = asked.loaded.value as Loaded<Answer>
-  const last = useRef<{ readonly name: string; readonly loaded: Loaded<Answer> }>(undefined)
+  }, [query])
+  const loaded = query.loaded.value as Loaded<Result>
+  const last = useRef<{ readonly name: string; readonly loaded: Loaded<Result> }>(undefined)
   if (loaded.value !== undefined || loaded.problem !== undefined) last.current = { name, loaded }
-  // Until the answer for another moment is there, the last one stays.
-  return { ...(last.current?.name === name ? last.current.loaded : loaded), again: () => void asked.load(true) }
+  // Keep showing the previous result until the one for the new point in time arrives.
+  return { ...(last.current?.name === name ? last.current.loaded : loaded), again: () => void query.load(true) }
 }
 
-class Asked {
+class LiveQuery {
   readonly loaded: Signal<Loaded<unknown>> = signal({})
   readonly #read: (() => Promise<unknown>) | undefined
   readonly #freshness: Freshness
-  #shown = 0
-  #isAsking = false
+  #subscribers = 0
+  #isLoading = false
   #isDue = false
-  #calm: ReturnType<typeof setTimeout> | undefined
+  #cooldown: ReturnType<typeof setTimeout> | undefined
   #timer: ReturnType<typeof setInterval> | undefined
-  #ends: readonly (() => void)[] = []
+  #unsubscribes: readonly (() => void)[] = []
 
   constructor(read: (() => Promise<unknown>) | undefined, freshness: Freshness) {
     this.#read = read
@@ -102,13 +112,13 @@ class Asked {
   }
 
   get isHidden(): boolean {
-    return this.#shown === 0
+    return this.#subscribers === 0
   }
 
   show(): void {
-    if (this.#shown++ > 0 || this.#read === undefined) return
+    if (this.#subscribers++ > 0 || this.#read === undefined) return
     const { after = [], everyMs } = this.#freshness
-    this.#ends = after.map((one) => watch(one, () => void this.load()))
+    this.#unsubscribes = after.map((request) => watch(request, () => void this.load()))
     if (everyMs !== undefined) {
       this.#timer = setInterval(() => {
         if (!document.hidden && connection.value.kind === 'live') void this.load()
@@ -117,32 +127,32 @@ class Asked {
     void this.load()
   }
 
-  /** True if no component shows it any more. */
+  /** Removes a subscriber. Returns true if it was the last. */
   hide(): boolean {
-    if (--this.#shown > 0) return false
-    clearTimeout(this.#calm)
-    this.#calm = undefined
+    if (--this.#subscribers > 0) return false
+    clearTimeout(this.#cooldown)
+    this.#cooldown = undefined
     clearInterval(this.#timer)
-    for (const end of this.#ends) end()
+    for (const unsubscribe of this.#unsubscribes) unsubscribe()
     return true
   }
 
   async load(isUrgent = false): Promise<void> {
-    if (this.#read === undefined || this.#shown === 0) return
-    this.#isDue = this.#isAsking || (this.#calm !== undefined && !isUrgent)
+    if (this.#read === undefined || this.#subscribers === 0) return
+    this.#isDue = this.#isLoading || (this.#cooldown !== undefined && !isUrgent)
     if (this.#isDue) return
-    this.#isAsking = true
-    clearTimeout(this.#calm)
+    this.#isLoading = true
+    clearTimeout(this.#cooldown)
     const startMs = performance.now()
     try {
       this.loaded.value = { value: await this.#read(), atMs: Date.now() }
     } catch (error) {
       this.loaded.value = { ...this.loaded.value, problem: error as Problem }
     }
-    this.#isAsking = false
-    const waitMs = Math.min(longestCalmMs, Math.max(calmMs, calmFactor * (performance.now() - startMs)))
-    this.#calm = setTimeout(() => {
-      this.#calm = undefined
+    this.#isLoading = false
+    const waitMs = Math.min(maxCooldownMs, Math.max(minCooldownMs, cooldownFactor * (performance.now() - startMs)))
+    this.#cooldown = setTimeout(() => {
+      this.#cooldown = undefined
       if (this.#isDue) void this.load()
     }, waitMs)
   }

@@ -6,9 +6,9 @@ import { Shell } from './shell.ts'
 import { setTheme, themeOf } from './theme.ts'
 
 const [, code] = /^#code=([\w-]+)$/.exec(location.hash) ?? []
-// The code leaves the address before anything else happens.
+// Remove the one-time code from the URL before anything else runs.
 if (code !== undefined) history.replaceState(null, '', '#/')
-// A link of `skein ui` that is opened in this tab changes only the address.
+// Opening a `skein ui` link in this tab changes only the fragment, so reload explicitly.
 addEventListener('hashchange', () => location.hash.startsWith('#code=') && location.reload())
 setTheme(themeOf())
 void startSession(code)

@@ -1,9 +1,9 @@
-/** Small parts that all screens use. */
+/** Small components shared by all screens. */
 import type { ComponentChildren, VNode } from 'preact'
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks'
 import { countText, valueText } from '../../src/base/readable.ts'
 import type { Shape } from '../../src/service/words/page.ts'
-import { html, shownText } from './html.ts'
+import { html, sanitizeText } from './html.ts'
 import { useKeys } from './keys.ts'
 import { nodeNow, type Problem } from './live.ts'
 import type { Loaded } from './loaded.ts'
@@ -34,7 +34,7 @@ export function Icon({ name }: { readonly name: IconName }): VNode {
   return html`<svg class="icon" viewBox="0 0 16 16" aria-hidden="true">${icons[name]}</svg>`
 }
 
-/** A state is a shape and a word. Colour repeats it. */
+/** A state is conveyed by a shape and a word; colour is only redundant. */
 const shapes: Readonly<Record<Shape, VNode>> = {
   danger: html`<path fill="currentColor" d="M6 0 12 6 6 12 0 6z" />`,
   warn: html`<path fill="currentColor" d="M6 .8 12 11.2H0z" />`,
@@ -74,7 +74,10 @@ export function StateLabel({ is, children }: { readonly is: Shape; readonly chil
   return html`<span class="state"><${Mark} is=${is} />${children}</span>`
 }
 
-/** The heading states the answer. The title of the browser tab is the same. A new screen gets the focus here. */
+/**
+ * The heading of a screen, which states its conclusion. It also sets the tab's title, and takes the focus when a screen
+ * opens.
+ */
 export function Heading({
   title,
   says,
@@ -84,12 +87,12 @@ export function Heading({
   readonly title: string
   readonly says?: ComponentChildren
   readonly mark?: Shape
-  /** Buttons beside it. */
+  /** Buttons shown next to the heading. */
   readonly children?: ComponentChildren
 }): VNode {
   const heading = useRef<HTMLHeadingElement>(null)
   useEffect(() => {
-    document.title = `${shownText(title, 120)} · Skein`
+    document.title = `${sanitizeText(title, 120)} · Skein`
   }, [title])
   useLayoutEffect(() => heading.current?.focus({ preventScroll: true }), [])
   return html`<div class="head">
@@ -108,16 +111,16 @@ const units = [
   ['s', 1_000],
 ] as const
 
-/** A duration in its largest unit: `12 min`, `3 days`. */
+/** Formats a duration in its largest unit: `12 min`, `3 days`. */
 export function spanText(ms: number): string {
   const size = Math.max(0, ms)
-  const [unit, unitMs] = units.find(([, one]) => size >= one) ?? ['s', 1_000]
+  const [unit, unitMs] = units.find(([, length]) => size >= length) ?? ['s', 1_000]
   const count = Math.round(size / unitMs)
   return `${count} ${unit === 'day' && count !== 1 ? 'days' : unit}`
 }
 
-/** `in 12 min`, or `12 min ago`. */
-function away(atMs: number): string {
+/** Formats a time relative to now: `in 12 min`, or `12 min ago`. */
+function relativeTimeText(atMs: number): string {
   const ms = atMs - nodeNow()
   return ms >= 0 ? `in ${spanText(ms)}` : `${spanText(-ms)} ago`
 }
@@ -131,13 +134,16 @@ const clock = new Intl.DateTimeFormat(undefined, {
 const day = new Intl.DateTimeFormat(undefined, { day: 'numeric', month: 'short' })
 const full = new Intl.DateTimeFormat(undefined, { dateStyle: 'full', timeStyle: 'long' })
 
-/** A time of today, or a day and a time. */
+/** Formats a timestamp, omitting the date if it is today. */
 export function timeText(at: number): string {
   const date = new Date(at)
   return `${date.toDateString() === new Date().toDateString() ? '' : `${day.format(date)}, `}${clock.format(date)}`
 }
 
-/** A time in the zone of the reader. The tooltip has all of it. `far` shows the distance from now, and keeps it true. */
+/**
+ * A time in the user's time zone, with the full date in its tooltip. With `far`, it is shown relative to now and kept
+ * up to date.
+ */
 export function Time({
   at,
   far,
@@ -155,7 +161,7 @@ export function Time({
   }, [far])
   const date = new Date(at)
   if (Number.isNaN(date.getTime())) return html`<span class=${className}>unknown</span>`
-  const text = far === true ? away(at) : timeText(at)
+  const text = far === true ? relativeTimeText(at) : timeText(at)
   return html`<time class=${className} datetime=${date.toISOString()} title=${full.format(date)}>${text}</time>`
 }
 
@@ -164,7 +170,7 @@ export function ValueBlock({ of }: { readonly of: unknown }): VNode {
   return html`<pre class="value">${text}</pre>`
 }
 
-/** A command that shows the same as the screen, to copy. */
+/** A copyable CLI command that is equivalent to the screen. */
 export function TerminalCommand({
   words,
   label = 'In a terminal:',
@@ -176,7 +182,7 @@ export function TerminalCommand({
   const text = commandText(words)
   const code = useRef<HTMLElement>(null)
   const copy = async (): Promise<void> => {
-    // Over HTTP, browsers offer the clipboard only on the host of the node. Elsewhere the text is selected.
+    // Over plain HTTP, browsers offer the clipboard only on localhost. Elsewhere, select the text instead.
     if (!isSecureContext) return void (code.current && getSelection()?.selectAllChildren(code.current))
     await navigator.clipboard.writeText(text)
     setCopied(true)
@@ -188,31 +194,32 @@ export function TerminalCommand({
   </button>`
 }
 
-/** Quoted for a shell. Control characters, which a terminal might obey, are written as escapes. */
+/** Quotes a command for a shell. Control characters, which a terminal might interpret, are escaped. */
 function commandText(words: readonly string[]): string {
   return words.map((word) => (/^[\w./:@=,+-]+$/.test(word) ? word : quoted(word))).join(' ')
 }
 
 function quoted(word: string): string {
-  if (shownText(word, Infinity) === word && !/[\n\t]/.test(word)) return `'${word.replaceAll("'", String.raw`'\''`)}'`
-  const escaped = Array.from(word, (one) => {
-    if (one === "'" || one === '\\') return `\\${one}`
-    if (shownText(one) === one && one >= ' ') return one
+  if (sanitizeText(word, Infinity) === word && !/[\n\t]/.test(word))
+    return `'${word.replaceAll("'", String.raw`'\''`)}'`
+  const escaped = Array.from(word, (character) => {
+    if (character === "'" || character === '\\') return `\\${character}`
+    if (sanitizeText(character) === character && character >= ' ') return character
     return Array.from(
-      new TextEncoder().encode(one),
+      new TextEncoder().encode(character),
       (byte) => String.raw`\x` + byte.toString(16).padStart(2, '0'),
     ).join('')
   })
   return `$'${escaped.join('')}'`
 }
 
-/** An answer of the node, or its problem. */
-export function Answered<Answer>({
+/** Renders the result of a query, and its error if there is one. */
+export function QueryResult<Result>({
   from,
   children,
 }: {
-  readonly from: Loaded<Answer>
-  readonly children: (value: Answer) => ComponentChildren
+  readonly from: Loaded<Result>
+  readonly children: (value: Result) => ComponentChildren
 }): VNode {
   const { value, problem } = from
   return html`<div class="answered">
@@ -228,7 +235,7 @@ export function Failure({ problem }: { readonly problem: Problem }): VNode {
   </div>`
 }
 
-/** Fills a screen that has nothing to show: a sentence, and what to do. */
+/** The empty state of a screen: a sentence, and what to do next. */
 export function Empty({ title, children }: { readonly title: string; readonly children?: ComponentChildren }): VNode {
   return html`<div class="void">
     <h2>${title}</h2>
@@ -236,12 +243,12 @@ export function Empty({ title, children }: { readonly title: string; readonly ch
   </div>`
 }
 
-/** The head of a table, with the classes of columns that need one: `r` for figures, `lo` for what narrow screens leave out. */
+/** Renders a table header. A column may have a class: `r` for numbers, `lo` for columns that narrow screens omit. */
 export function thead(...columns: readonly (string | readonly [name: string, is: string])[]): VNode {
-  const cells = columns.map((one) => (typeof one === 'string' ? [one] : one))
+  const cells = columns.map((column) => (typeof column === 'string' ? [column] : column))
   return html`<thead>
     <tr>
-      ${cells.map(([name, is]) => html`<th class=${is}>${name}</th>`)}
+      ${cells.map(([name, className]) => html`<th class=${className}>${name}</th>`)}
     </tr>
   </thead>`
 }

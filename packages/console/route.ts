@@ -1,4 +1,7 @@
-/** The address of what the page shows: `#/data/orders/order-1?at=...`. It is behind the `#`, so any path prefix works. */
+/**
+ * Hash-based routing: `#/data/orders/order-1?at=...`. The route is in the fragment, so the console works under any path
+ * prefix.
+ */
 import { signal, type Signal } from '@preact/signals'
 
 export interface ScreenRoute {
@@ -24,18 +27,18 @@ function decoded(part: string): string {
   }
 }
 
-/** The earlier moment that all screens show. Undefined: now. */
+/** Returns the past point in time that all screens show, or undefined for the present. */
 export function moment(): number | undefined {
   const at = Number(route.value.query['at'])
   return at > 0 && !Number.isNaN(new Date(at).getTime()) ? at : undefined
 }
 
-/** The link to a place, at the same moment. Undefined values are left out of the query. */
+/** Builds a link to a screen at the same point in time. Undefined values are omitted from the query. */
 export function to(path: readonly string[], query: Readonly<Record<string, string | undefined>> = {}): string {
-  const set = Object.entries({ at: route.value.query['at'], ...query }).filter(
-    (one): one is [string, string] => one[1] !== undefined && one[1] !== '',
+  const parameters = Object.entries({ at: route.value.query['at'], ...query }).filter(
+    (pair): pair is [string, string] => pair[1] !== undefined && pair[1] !== '',
   )
-  const search = new URLSearchParams(set).toString()
+  const search = new URLSearchParams(parameters).toString()
   return `#/${path.map(encodeURIComponent).join('/')}${search && `?${search}`}`
 }
 
@@ -43,8 +46,8 @@ export function go(href: string): void {
   location.hash = href
 }
 
-/** Changes the query of this page, such as its filter, without a new step in the history of the browser. */
-export function narrow(query: Readonly<Record<string, string | undefined>>): void {
+/** Updates the query of the current page, such as its filter, without adding to the browser's history. */
+export function replaceQuery(query: Readonly<Record<string, string | undefined>>): void {
   const { place, path, query: old } = route.value
   history.replaceState(null, '', to([place, ...path], { ...old, ...query }))
   route.value = read()

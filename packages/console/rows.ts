@@ -1,13 +1,13 @@
-/** Long lists: they come in pages, and keys move through their rows. */
+/** Pagination and keyboard navigation for long lists. */
 import type { VNode } from 'preact'
 import { useRef, useState } from 'preact/hooks'
-import type { AnswerOf, Asking, CallName, Given } from '../../src/service/calls.ts'
+import type { ResponseOf, CallParameters, CallName, CallInput } from '../../src/service/calls.ts'
 import { html } from './html.ts'
 import { useKeys } from './keys.ts'
-import { askNode, isTimed } from './live.ts'
+import { queryNode, supportsPointInTime } from './live.ts'
 import { useLoaded, type Freshness, type Loaded } from './loaded.ts'
 
-interface Paged<Answer> extends Loaded<Answer> {
+interface Paged<Result> extends Loaded<Result> {
   readonly again: () => void
   /** Undefined on the first page. */
   readonly back: (() => void) | undefined
@@ -19,33 +19,36 @@ interface Page {
   readonly cursor?: string
 }
 
-/** One page of a list. Other arguments begin again at the first page. Until a page has come, the last one is shown. */
+/**
+ * Loads one page of a list. Changing the arguments returns to the first page. The previous page stays visible until the
+ * next has loaded.
+ */
 export function usePages<Name extends CallName>(
-  what: Name,
-  args: Given<Name>,
+  operation: Name,
+  args: CallInput<Name>,
   freshness: Freshness = {},
-): Paged<AnswerOf<Name>> {
-  const list = JSON.stringify([what, args])
-  const [place, setPlace] = useState<{ readonly list: string; readonly cursors: readonly string[] }>()
-  const cursors = place?.list === list ? place.cursors : []
-  const read = async (): Promise<AnswerOf<Name>> => {
+): Paged<ResponseOf<Name>> {
+  const list = JSON.stringify([operation, args])
+  const [position, setPosition] = useState<{ readonly list: string; readonly cursors: readonly string[] }>()
+  const cursors = position?.list === list ? position.cursors : []
+  const read = async (): Promise<ResponseOf<Name>> => {
     for (let cursor = cursors.at(-1); ;) {
-      const page = await askNode(what, ...([{ ...Object(args), cursor }] as unknown as Asking<Name>))
-      const isEmpty = Object.values(page).every((one: unknown) => !Array.isArray(one) || one.length === 0)
+      const page = await queryNode(operation, ...([{ ...Object(args), cursor }] as unknown as CallParameters<Name>))
+      const isEmpty = Object.values(page).every((field: unknown) => !Array.isArray(field) || field.length === 0)
       cursor = (page as Page).cursor
       // A page may be empty although others follow.
       if (!isEmpty || cursor === undefined) return page
     }
   }
-  const answer = useLoaded(`${list} ${cursors.at(-1)}`, read, freshness, isTimed(what))
-  const { cursor } = (answer.value ?? {}) as Page
-  const last = useRef<AnswerOf<Name>>(undefined)
-  if (answer.value !== undefined) last.current = answer.value
+  const loaded = useLoaded(`${list} ${cursors.at(-1)}`, read, freshness, supportsPointInTime(operation))
+  const { cursor } = (loaded.value ?? {}) as Page
+  const last = useRef<ResponseOf<Name>>(undefined)
+  if (loaded.value !== undefined) last.current = loaded.value
   return {
-    ...answer,
+    ...loaded,
     ...(last.current !== undefined && { value: last.current }),
-    back: cursors.length === 0 ? undefined : () => setPlace({ list, cursors: cursors.slice(0, -1) }),
-    next: cursor === undefined ? undefined : () => setPlace({ list, cursors: [...cursors, cursor] }),
+    back: cursors.length === 0 ? undefined : () => setPosition({ list, cursors: cursors.slice(0, -1) }),
+    next: cursor === undefined ? undefined : () => setPosition({ list, cursors: [...cursors, cursor] }),
   }
 }
 
@@ -57,12 +60,12 @@ export function Pager({ of: { back, next } }: { readonly of: Paged<unknown> }): 
   </nav>`
 }
 
-/** `j` and `k` move the focus through the links with the class `row-link`. Enter opens the one that has it. */
+/** Binds `j` and `k` to move the focus through the links with the class `row-link`. Enter opens the focused one. */
 export function useRowKeys(): void {
   const move = (step: number): void => {
     const links = [...document.querySelectorAll<HTMLElement>('main .row-link')]
-    const at = links.findIndex((one) => one === document.activeElement)
-    links[Math.max(0, Math.min(links.length - 1, at + step))]?.focus()
+    const index = links.findIndex((link) => link === document.activeElement)
+    links[Math.max(0, Math.min(links.length - 1, index + step))]?.focus()
   }
   useKeys({
     j: { says: 'next row', press: () => move(1) },

@@ -1,11 +1,11 @@
-/** A field for a search, which begins with Enter. */
+/** A search field that submits on Enter. */
 import type { VNode } from 'preact'
 import { useLayoutEffect, useRef } from 'preact/hooks'
 import { html } from './html.ts'
 
 interface SearchFieldProps {
   readonly value: string
-  /** For readers of the screen, and while the field is empty. */
+  /** For screen readers. */
   readonly label: string
   readonly placeholder: string
   readonly search: (text: string) => void
@@ -13,7 +13,7 @@ interface SearchFieldProps {
 
 export function SearchField({ value, label, placeholder, search }: SearchFieldProps): VNode {
   const field = useRef<HTMLInputElement>(null)
-  // Not as a property: the page is drawn anew while somebody types, and the typed text has to stay.
+  // Not a controlled input: the page re-renders while the user types, which would discard the typed text.
   useLayoutEffect(() => {
     if (field.current !== null) field.current.value = value
   }, [value])

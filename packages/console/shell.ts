@@ -1,11 +1,11 @@
-/** The frame around all screens: places, the search, and the state of the connection. */
+/** The frame around all screens: navigation, search and connection status. */
 import { useSignal } from '@preact/signals'
 import type { ComponentType, VNode } from 'preact'
 import { useEffect } from 'preact/hooks'
 import { html } from './html.ts'
 import { AskName } from './ask-name.ts'
 import { Dialog } from './dialog.ts'
-import { Find, places } from './find.ts'
+import { Find, navItems } from './find.ts'
 import { allKeys, areKeysOff, setKeysOff, useKeys } from './keys.ts'
 import { connection } from './live.ts'
 import { useHealth } from './loaded.ts'
@@ -14,9 +14,9 @@ import { TerminalCommand, Empty, Heading, Icon, Mark, StateLabel, Time } from '.
 import { go, route, to, type ScreenRoute } from './route.ts'
 import { screens } from './screens/all-screens.ts'
 import { setTheme, themeOf, type Theme } from './theme.ts'
-import { EarlierBar } from './timeline.ts'
+import { PointInTimeBanner } from './timeline.ts'
 
-/** Pages that belong to a place. */
+/** Maps each detail screen to its navigation item. */
 const parents: Readonly<Record<string, string>> = {
   night: 'now',
   conflict: 'inbox',
@@ -24,8 +24,8 @@ const parents: Readonly<Record<string, string>> = {
   agent: 'fleet',
   node: 'fleet',
 }
-/** Places in the bar of a phone. The others are under "More". */
-const atHand = 4
+/** Number of items in the mobile tab bar. The rest are under "More". */
+const tabBarItems = 4
 
 const logo = html`<svg
   viewBox="0 0 20 20"
@@ -43,22 +43,22 @@ export function Shell(): VNode {
   const close = (): void => void (dialog.value = undefined)
   useKeys({
     ...Object.fromEntries(
-      places.map(({ name, says, key }) => [`g ${key}`, { says, press: () => go(to([name])) }] as const),
+      navItems.map(({ name, says, key }) => [`g ${key}`, { says, press: () => go(to([name])) }] as const),
     ),
     '/': { says: 'find or go to', press: () => (dialog.value = 'find') },
     '?': { says: 'keys', press: () => (dialog.value = 'keys') },
   })
   const current = route.value.place
-  const here = parents[current] ?? current
+  const activeItem = parents[current] ?? current
   const { kind } = connection.value
-  const { screens: filled = [] } = useHealth().value ?? {}
-  const links = places
-    .map(({ name, says, isOptional }) => ({ name, says, isOptional, isHere: name === here }))
-    .filter(({ name, isOptional, isHere }) => isOptional === undefined || isHere || filled.includes(name))
+  const { screens: populated = [] } = useHealth().value ?? {}
+  const links = navItems
+    .map(({ name, says, isOptional }) => ({ name, says, isOptional, isHere: name === activeItem }))
+    .filter(({ name, isOptional, isHere }) => isOptional === undefined || isHere || populated.includes(name))
   return html`
     <a class="skip" href="#main" onClick=${skip}>To the content</a>
     <header class="top">
-      ${logo}Skein <${Linked} />
+      ${logo}Skein <${ConnectionStatus} />
       <button type="button" class="plain" aria-label="Find" onClick=${() => (dialog.value = 'find')}>
         <${Icon} name="find" />
       </button>
@@ -81,20 +81,20 @@ export function Shell(): VNode {
         </ul>
       </nav>
       <div class="here">
-        <${Linked} />
+        <${ConnectionStatus} />
         <button type="button" class="plain faint" onClick=${() => (dialog.value = 'keys')}>
           ${myName() === undefined ? 'Keys and settings' : `You are ${myName()}.`} <kbd>?</kbd>
         </button>
       </div>
     </header>
     <main id="main">
-      <${Lost} />
-      <${EarlierBar} hasTimeline=${current === 'night'} />
+      <${DisconnectedBanner} />
+      <${PointInTimeBanner} hasTimeline=${current === 'night'} />
       ${kind === 'refused' ? html`<${NoToken} />` : html`<${Screen} key=${pageOf(route.value)} />`}
     </main>
     <nav class="tabbar" aria-label="Places">
       ${links
-        .slice(0, atHand)
+        .slice(0, tabBarItems)
         .map(
           ({ name, says, isHere }) =>
             html`<a href=${to([name])} aria-current=${isHere ? 'page' : undefined}
@@ -104,7 +104,7 @@ export function Shell(): VNode {
       <button
         type="button"
         class="plain"
-        aria-current=${links.findIndex(({ isHere }) => isHere) >= atHand ? 'page' : undefined}
+        aria-current=${links.findIndex(({ isHere }) => isHere) >= tabBarItems ? 'page' : undefined}
         onClick=${() => (dialog.value = 'more')}
       >
         <${Icon} name="more" />More
@@ -115,7 +115,7 @@ export function Shell(): VNode {
       dialog.value === 'more' &&
       html`<${Dialog} title="More" close=${close}>
         <ul class="places" onClick=${close}>
-          ${links.slice(atHand).map(
+          ${links.slice(tabBarItems).map(
             ({ name, says }) =>
               html`<li>
                 <a href=${to([name])}><${Icon} name=${name} />${says}</a>
@@ -130,7 +130,10 @@ export function Shell(): VNode {
   `
 }
 
-/** Another page begins anew. The list of entries stays while one of them is opened beside it. */
+/**
+ * Returns the key that remounts the screen on navigation. The entry list keeps its state when an entry is opened next
+ * to it.
+ */
 function pageOf({ place, path }: ScreenRoute): string {
   return [place, ...(place === 'data' ? path.slice(0, 1) : path)].join('/')
 }
@@ -140,7 +143,7 @@ function skip(event: Event): void {
   document.querySelector<HTMLElement>('h1')?.focus()
 }
 
-/** Each screen is loaded when it is opened first. */
+/** Renders the current screen, loading it on first use. */
 function Screen(): VNode {
   const { place } = route.value
   const loaded = useSignal<ComponentType | undefined>(undefined)
@@ -154,7 +157,7 @@ function Screen(): VNode {
   return loaded.value === undefined ? html`<div class="answered" />` : html`<${loaded.value} />`
 }
 
-/** The names of the files change with the version of the node. */
+/** Shown if a screen fails to load, for instance after an upgrade of the node, which changes the file names. */
 function NotLoaded(): VNode {
   return html`<${Heading} title="This screen was not loaded" />
     <${Empty} title="The node is away, or has a new version">
@@ -162,13 +165,13 @@ function NotLoaded(): VNode {
     <//>`
 }
 
-/** Open decisions are counted in the list of places: they are what somebody must do. */
+/** The number of open decisions, shown in the navigation because they require action. */
 function Badge({ of }: { readonly of: string }): VNode | null {
   const open = useHealth(of === 'inbox').value?.decisions ?? 0
   return open === 0 ? null : html`<b aria-label=${`${open} open`}>${open}</b>`
 }
 
-function Linked(): VNode {
+function ConnectionStatus(): VNode {
   const { kind } = connection.value
   const { node } = useHealth().value ?? {}
   if (kind === 'live') return html`<${StateLabel} is="ok">Live from ${node}<//>`
@@ -177,13 +180,13 @@ function Linked(): VNode {
   >`
 }
 
-function Lost(): VNode | null {
-  const now = connection.value
-  if (now.kind !== 'lost') return null
+function DisconnectedBanner(): VNode | null {
+  const status = connection.value
+  if (status.kind !== 'lost') return null
   return html`<div class="banner" role="status">
     <${Mark} is="away" />
     <div>
-      <b>The node has not answered since <${Time} at=${now.sinceMs} />.</b> What you see is as old as that. Decisions
+      <b>The node has not answered since <${Time} at=${status.sinceMs} />.</b> What you see is as old as that. Decisions
       wait until it is back.
     </div>
   </div>`

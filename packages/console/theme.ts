@@ -1,15 +1,15 @@
-/** Light or dark, as the system is unless the user has chosen. */
-const themeName = 'skein-theme'
+/** The colour theme: light or dark, following the system unless the user has chosen one. */
+const storageKey = 'skein-theme'
 
 export type Theme = 'light' | 'dark' | 'system'
 
 export function themeOf(): Theme {
-  const kept = localStorage.getItem(themeName)
-  return kept === 'light' || kept === 'dark' ? kept : 'system'
+  const stored = localStorage.getItem(storageKey)
+  return stored === 'light' || stored === 'dark' ? stored : 'system'
 }
 
 export function setTheme(theme: Theme): void {
-  if (theme === 'system') localStorage.removeItem(themeName)
-  else localStorage.setItem(themeName, theme)
+  if (theme === 'system') localStorage.removeItem(storageKey)
+  else localStorage.setItem(storageKey, theme)
   document.documentElement.dataset['theme'] = theme
 }

@@ -1,11 +1,11 @@
-/** The timeline of the last hours, and the moment in it that all screens show. */
+/** Loads the timeline of the last few hours, and tracks the point in time that all screens show. */
 import { signal } from '@preact/signals'
 import { useRef } from 'preact/hooks'
 import type { Fact } from '../health/tonight.ts'
 import type { Timeline } from '../health/timeline.ts'
 import { missingParts, presentNow } from './live.ts'
-import { useAnswer, type Loaded } from './loaded.ts'
-import { moment, narrow, to } from './route.ts'
+import { useQuery, type Loaded } from './loaded.ts'
+import { moment, replaceQuery, to } from './route.ts'
 
 const hourMs = 3_600_000
 const zooms = [1, 3, 6, 12, 24, 72, 168]
@@ -15,43 +15,44 @@ export function zoom(by: number): void {
   hours.value = zooms[Math.min(zooms.length - 1, Math.max(0, zooms.indexOf(hours.value) + by))] ?? hours.value
 }
 
-/** Where the pointer is while it drags. The screens follow once it rests for so long. */
+/** The slider's position during a drag. The screens follow once it has been still for `debounceMs`. */
 const dragged = signal<number | undefined>(undefined)
-const restMs = 150
+const debounceMs = 150
 export const everyMs = 30_000
 const freshness = { after: [{ do: 'watchConflicts' }], everyMs }
 
-/** Without a new answer, such as after a lost connection, the last one stays. */
+/** Loads the timeline. The last result is kept until a new one arrives, as after a lost connection. */
 export function useTimeline(): Loaded<Timeline> {
   const last = useRef<Timeline>(undefined)
   const sinceMs = Math.floor((presentNow() - hours.value * hourMs) / everyMs / 10) * everyMs * 10
-  const answer = useAnswer('timeline', { from: sinceMs }, freshness)
-  if (answer.value !== undefined) last.current = answer.value
-  return last.current === undefined ? answer : { ...answer, value: last.current }
+  const loaded = useQuery('timeline', { from: sinceMs }, freshness)
+  if (loaded.value !== undefined) last.current = loaded.value
+  return last.current === undefined ? loaded : { ...loaded, value: last.current }
 }
 
 const clockFormat = new Intl.DateTimeFormat(undefined, { hour: '2-digit', minute: '2-digit', hourCycle: 'h23' })
 export const clockTime = (ms: number): string => clockFormat.format(new Date(ms))
 
-/** The moment under the pointer, or the one that is shown, or the last one that is known. */
-export const momentIn = ({ now }: Pick<Timeline, 'now'>): number => Math.min(now, dragged.value ?? moment() ?? now)
+/** Returns the time under the slider during a drag, else the selected point in time, else the end of the timeline. */
+export const selectedTimeOf = ({ now }: Pick<Timeline, 'now'>): number =>
+  Math.min(now, dragged.value ?? moment() ?? now)
 
-let rest: ReturnType<typeof setTimeout> | undefined
+let debounceTimer: ReturnType<typeof setTimeout> | undefined
 
-/** Undefined leads back to now. */
-export function show(at: number | undefined, isMoving = false): void {
-  clearTimeout(rest)
+/** Selects the point in time that all screens show. Undefined returns to the present. */
+export function selectPointInTime(at: number | undefined, isMoving = false): void {
+  clearTimeout(debounceTimer)
   missingParts.value = ''
   dragged.value = at ?? Infinity
-  const settle = (): void => {
-    narrow({ at: at === undefined ? undefined : String(Math.round(at)) })
+  const commit = (): void => {
+    replaceQuery({ at: at === undefined ? undefined : String(Math.round(at)) })
     dragged.value = undefined
   }
-  if (isMoving) rest = setTimeout(settle, restMs)
-  else settle()
+  if (isMoving) debounceTimer = setTimeout(commit, debounceMs)
+  else commit()
 }
 
-/** Where a fact is shown in more detail. */
+/** Returns the link to the screen with the details of a fact. */
 export function factLink({ kind, space = '', key = '', name, node }: Fact): string {
   if (kind === 'empty') return to(['budgets', space, key])
   if (kind === 'drift') return to(['world', space, name])

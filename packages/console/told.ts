@@ -1,4 +1,4 @@
-/** Shows what answers say to people: see `src/service/words/page.ts`. */
+/** Renders result pages in the console. See `src/service/words/page.ts`. */
 import type { ComponentChildren, VNode } from 'preact'
 import { isSentence } from '../../src/service/words/page.ts'
 import type { Facts, List, AnswerPage, Detail, Sentence } from '../../src/service/words/page.ts'
@@ -9,47 +9,51 @@ import { clockTime } from './timeline-answer.ts'
 
 export const amountText = (amount: number): string => amount.toLocaleString('en')
 
-/** A part of a whole. The numbers stand beside it. */
+/** A proportion bar. It is decorative, since the numbers are shown next to it. */
 function Bar({ share, is }: { readonly share: number; readonly is: string }): VNode {
   const percent = Math.min(100, Math.max(0, 100 * (share || 0)))
   return html`<span class="bar" aria-hidden="true"><i class=${is} style=${{ width: `${percent}%` }} /></span>`
 }
 
-function shown(said: Detail | Sentence): ComponentChildren {
-  if (typeof said === 'number') return amountText(said)
-  if (typeof said !== 'object') return said
-  if (isSentence(said)) return said.map(shown)
-  if ('name' in said)
-    return html`<a class="strong row-link" href=${to(said.at, { space: said.space })}>${said.name}</a>`
-  if ('time' in said) return html`<${Time} far=${said.isFar} at=${said.time} />`
-  if ('amount' in said)
-    return html`<${Bar} share=${said.amount / said.of} is=${said.is && 'warn'} /><span
-        class=${said.is === 'danger' ? 'danger strong num' : 'sub num'}
-        >${amountText(said.amount)} of ${amountText(said.of)}</span
+function renderDetail(detail: Detail | Sentence): ComponentChildren {
+  if (typeof detail === 'number') return amountText(detail)
+  if (typeof detail !== 'object') return detail
+  if (isSentence(detail)) return detail.map(renderDetail)
+  if ('name' in detail)
+    return html`<a class="strong row-link" href=${to(detail.at, { space: detail.space })}>${detail.name}</a>`
+  if ('time' in detail) return html`<${Time} far=${detail.isFar} at=${detail.time} />`
+  if ('amount' in detail)
+    return html`<${Bar} share=${detail.amount / detail.of} is=${detail.is && 'warn'} /><span
+        class=${detail.is === 'danger' ? 'danger strong num' : 'sub num'}
+        >${amountText(detail.amount)} of ${amountText(detail.of)}</span
       >`
-  if ('url' in said) return html`<a class="link" href=${said.url} target="_blank" rel="noreferrer">${said.url}</a> `
-  if ('says' in said) {
-    const { is, says, at, space } = said
+  if ('url' in detail)
+    return html`<a class="link" href=${detail.url} target="_blank" rel="noreferrer">${detail.url}</a> `
+  if ('says' in detail) {
+    const { is, says, at, space } = detail
     const link = at && html`<a class="link" href=${to(at, { space })}>${says}</a>`
     return html`<${StateLabel} is=${is}>${link ?? says}<//>`
   }
-  const { value } = said
+  const { value } = detail
   return typeof value === 'object' && value !== null
     ? html`<${ValueBlock} of=${value} />`
     : html`<code>${valueText(value)}</code>`
 }
 
-/** For headings. */
-function plain(said: Detail | Sentence): string {
-  if (typeof said === 'number') return amountText(said)
-  if (typeof said !== 'object') return said ?? ''
-  if (isSentence(said)) return said.map(plain).join('')
-  return 'time' in said ? clockTime(said.time) : 'name' in said ? said.name : ''
+/** Renders a detail as plain text, for headings. */
+function plain(detail: Detail | Sentence): string {
+  if (typeof detail === 'number') return amountText(detail)
+  if (typeof detail !== 'object') return detail ?? ''
+  if (isSentence(detail)) return detail.map(plain).join('')
+  return 'time' in detail ? clockTime(detail.time) : 'name' in detail ? detail.name : ''
 }
 
-const has = (field: string, said: Detail | Sentence): boolean => typeof said === 'object' && field in said
+const has = (field: string, detail: Detail | Sentence): boolean => typeof detail === 'object' && field in detail
 
-/** Columns without any cell are left out. What stands before a name, such as its space, is shown below it. */
+/**
+ * Renders a list as a table, omitting empty columns. Columns that precede the name column, such as the space, are shown
+ * below the name.
+ */
 export function FactTable({
   of: { name, rows, minor = [] },
   hasHead = name === undefined,
@@ -57,43 +61,43 @@ export function FactTable({
   readonly of: List
   readonly hasHead?: boolean
 }): VNode {
-  const known = Object.keys(rows[0] ?? {}).filter((one) => rows.some((row) => row[one] !== undefined))
+  const populated = Object.keys(rows[0] ?? {}).filter((column) => rows.some((row) => row[column] !== undefined))
   const first = Math.max(
     0,
-    known.findIndex((one) => has('name', rows[0]?.[one])),
+    populated.findIndex((column) => has('name', rows[0]?.[column])),
   )
-  const [before, columns] = [known.slice(0, first), known.slice(first)]
-  const classOf = (one: string): string => {
-    const is = rows.every((row) => row[one] === undefined || typeof row[one] === 'number') ? 'r num' : ''
-    const isWide = rows.some((row) => has('of', row[one]))
-    return `${is} ${isWide ? 'full' : ''} ${minor.includes(one) ? 'lo' : ''}`
+  const [before, columns] = [populated.slice(0, first), populated.slice(first)]
+  const classOf = (column: string): string => {
+    const alignment = rows.every((row) => row[column] === undefined || typeof row[column] === 'number') ? 'r num' : ''
+    const isWide = rows.some((row) => has('of', row[column]))
+    return `${alignment} ${isWide ? 'full' : ''} ${minor.includes(column) ? 'lo' : ''}`
   }
-  const cell = (row: Facts, one: string, at: number): VNode =>
-    html`<td class=${classOf(one)}>
-      ${shown(row[one])}${at === 0 && before.map((other) => html`<span class="sub">${shown(row[other])}</span>`)}
+  const cell = (row: Facts, column: string, index: number): VNode =>
+    html`<td class=${classOf(column)}>
+      ${renderDetail(row[column])}${index === 0 && before.map((other) => html`<span class="sub">${renderDetail(row[other])}</span>`)}
     </td>`
   return html`${name !== undefined && html`<div class="section"><h2>${name}</h2></div>`}
     <table class="list stack told">
-      ${hasHead && thead(...columns.map((one) => [one, classOf(one)] as const))}
+      ${hasHead && thead(...columns.map((column) => [column, classOf(column)] as const))}
       <tbody>
         ${rows.map(
           (row) =>
             html`<tr>
-              ${columns.map((one, at) => cell(row, one, at))}
+              ${columns.map((column, index) => cell(row, column, index))}
             </tr>`,
         )}
       </tbody>
     </table>`
 }
 
-/** `aside` stands beside the lists. */
+/** Renders a result page. `aside` is shown next to its lists. */
 export function PageView({
   of: { title, is, says = [], facts, lists },
   command,
   aside,
 }: {
   readonly of: AnswerPage
-  /** It shows the same in a terminal. */
+  /** The equivalent CLI command. */
   readonly command: readonly string[]
   readonly aside?: ComponentChildren
 }): VNode {
@@ -101,24 +105,26 @@ export function PageView({
       facts &&
       html`<dl class="facts2 told">
         ${Object.entries(facts).map(
-          ([name, said]) =>
-            said !== undefined &&
+          ([name, detail]) =>
+            detail !== undefined &&
             html`<dt>${name}</dt>
-              <dd>${shown(said)}</dd>`,
+              <dd>${renderDetail(detail)}</dd>`,
         )}
       </dl>`
     }
     ${lists.map((list) => {
       if (list.rows.length > 0) return html`<${FactTable} of=${list} />`
       if (list.none === undefined) return null
-      const { says: what, command: does, args } = list.none
-      return html`<${Empty} title=${what}><${TerminalCommand} words=${['skein', ...does.split(' '), ...args]} /><//>`
+      const { says: message, command: commandName, args } = list.none
+      return html`<${Empty} title=${message}
+        ><${TerminalCommand} words=${['skein', ...commandName.split(' '), ...args]}
+      /><//>`
     })}
     <p class="under"><${TerminalCommand} words=${command} /></p>`
   return html`<${Heading}
       mark=${is}
       title=${plain(title)}
-      says=${says.length > 0 && says.map((one) => [shown(one), ' '])}
+      says=${says.length > 0 && says.map((sentence) => [renderDetail(sentence), ' '])}
     />
     ${
       aside === undefined

@@ -1,4 +1,4 @@
-/** The exports of `skein/ai`: conversations of the AI SDK (`ai`) in a space. See docs/guide/frameworks.md. */
+/** The exports of `skein/ai`, which stores AI SDK (`ai`) conversations in a space. See docs/guide/frameworks.md. */
 import type { ModelMessage } from 'ai'
 import type { ClientSpace } from '../client/index.ts'
 import { Log } from './log.ts'
@@ -6,25 +6,28 @@ import type { IfBusy, Turn } from './turn.ts'
 
 const framework = 'ai'
 
-/** The messages of a conversation. `last()` returns them, and `append` adds some. */
+/** The messages of a conversation. `last()` returns them, and `append` adds more. */
 export class SkeinChat extends Log<ModelMessage> {
-  readonly #of: readonly [space: ClientSpace, id: string]
+  readonly #location: readonly [space: ClientSpace, id: string]
 
   constructor(space: ClientSpace, id: string) {
     super(space, id, framework)
-    this.#of = [space, id]
+    this.#location = [space, id]
   }
 
-  /** The messages of a turn, until it is over. */
+  /** Returns the log that holds a turn's messages until the turn completes. */
   stepsOf(turn: string): Log<ModelMessage> {
-    return new Log(this.#of[0], [this.#of[1], turn], framework)
+    return new Log(this.#location[0], [this.#location[1], turn], framework)
   }
 }
 
 /**
- * Runs a turn from where an earlier worker left it, and returns the answer. Call it in the `run` of a task. `step` asks the model once, as `generateText`
- * does, and its messages are stored before the next step. A tool that needs approval becomes a question in the console. The conversation gets the
- * messages when the turn is over, so one that was given up does no harm.
+ * Runs a turn, resuming where an earlier worker left off, and returns the model's reply. Call it in the `run` of a
+ * task.
+ *
+ * `step` makes one model call, as `generateText` does, and its messages are stored before the next step. A tool call
+ * that needs approval becomes a question in the console. The messages are appended to the conversation only when the
+ * turn completes, so an abandoned turn leaves it unchanged.
  */
 export async function takeTurn(
   chat: SkeinChat,
@@ -39,8 +42,8 @@ export async function takeTurn(
   const steps = chat.stepsOf(turn.id)
   for (;;) {
     turn.signal.throwIfAborted()
-    const done = await steps.last()
-    const last = done.at(-1)
+    const turnMessages = await steps.last()
+    const last = turnMessages.at(-1)
     const parts = last?.role === 'assistant' && typeof last.content !== 'string' ? last.content : []
     const requests = parts.filter((part) => part.type === 'tool-approval-request')
     if (requests.length > 0) {
@@ -53,14 +56,14 @@ export async function takeTurn(
       }
       await steps.append([{ role: 'tool', content: answers }])
     } else if (last?.role === 'assistant') {
-      await chat.append(done, { once: turn.id })
+      await chat.append(turnMessages, { once: turn.id })
       return typeof last.content === 'string'
         ? last.content
         : parts.map((part) => (part.type === 'text' ? part.text : '')).join('')
     } else {
-      const begun: ModelMessage[] = done.length > 0 ? done : [{ role: 'user', content: prompt }]
-      const { response } = await step([...(await chat.last()), ...begun])
-      await steps.append([...(done.length > 0 ? [] : begun), ...response.messages])
+      const context: ModelMessage[] = turnMessages.length > 0 ? turnMessages : [{ role: 'user', content: prompt }]
+      const { response } = await step([...(await chat.last()), ...context])
+      await steps.append([...(turnMessages.length > 0 ? [] : context), ...response.messages])
     }
   }
 }

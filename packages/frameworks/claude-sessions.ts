@@ -1,6 +1,6 @@
-/** Transcripts of the Claude Agent SDK in a space, so that every host can resume a session. */
+/** Stores Claude Agent SDK transcripts in a space, so that any host can resume a session. */
 import type { ClientSpace } from '../client/index.ts'
-import { Log, logsIn } from './log.ts'
+import { Log, listLogs } from './log.ts'
 
 interface SessionKey {
   readonly projectKey: string
@@ -28,18 +28,18 @@ export class SkeinSessionStore {
   }
 
   async load(key: SessionKey): Promise<Entry[] | null> {
-    // The SDK sends entries again if it got no answer. Those with a `uuid` count once.
-    const found = new Map<string | number, Entry>()
-    for (const [at, entry] of (await this.#log(key).last()).entries()) {
-      const id = entry.uuid ?? at
-      if (!found.has(id)) found.set(id, entry)
+    // The SDK resends entries that were not acknowledged. Deduplicate those that have a `uuid`.
+    const unique = new Map<string | number, Entry>()
+    for (const [index, entry] of (await this.#log(key).last()).entries()) {
+      const id = entry.uuid ?? index
+      if (!unique.has(id)) unique.set(id, entry)
     }
-    return found.size === 0 ? null : [...found.values()]
+    return unique.size === 0 ? null : [...unique.values()]
   }
 
   async listSessions(projectKey: string): Promise<{ sessionId: string; mtime: number }[]> {
     const sessions: { sessionId: string; mtime: number }[] = []
-    for await (const [, sessionId = '', ...subpath] of logsIn(this.#space, projectKey)) {
+    for await (const [, sessionId = '', ...subpath] of listLogs(this.#space, projectKey)) {
       if (subpath.length > 0) continue
       for await (const { atMs: mtime } of this.#log({ projectKey, sessionId }).read(1))
         sessions.push({ sessionId, mtime })
@@ -53,7 +53,7 @@ export class SkeinSessionStore {
   }
 
   async listSubkeys({ projectKey, sessionId }: SessionKey): Promise<string[]> {
-    const names = await Array.fromAsync(logsIn(this.#space, projectKey, sessionId))
+    const names = await Array.fromAsync(listLogs(this.#space, projectKey, sessionId))
     return names.flatMap(([, , subpath]) => (subpath === undefined ? [] : [subpath]))
   }
 

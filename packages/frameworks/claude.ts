@@ -1,39 +1,39 @@
 /**
- * Files for the memory tool of Claude, in a space. A file is the text `file/PATH`, which merges edits of several agents. The texts of the answers are those that
- * Claude knows from the documentation of the tool.
+ * A backend for Claude's memory tool that stores files in a space. Each file is the text entry `file/PATH`, so
+ * concurrent edits by several agents merge. Responses use the wording that Claude knows from the tool's documentation.
  */
 import { SkeinError } from '../../src/base/errors.ts'
 import type { ClientSpace } from '../client/index.ts'
-import { textOf } from '../memory/names.ts'
+import { memoryText } from '../memory/names.ts'
 
 export { SkeinSessionStore } from './claude-sessions.ts'
 
-interface At {
+interface PathArgument {
   readonly path: string
 }
 
-/** The handlers that `betaMemoryTool` of `@anthropic-ai/sdk` takes. An error that they throw is told to Claude. */
+/** The handlers that `betaMemoryTool` of `@anthropic-ai/sdk` takes. An error that they throw is reported to Claude. */
 interface MemoryFiles {
-  view(command: At & { readonly view_range?: readonly number[] }): Promise<string>
-  create(command: At & { readonly file_text: string }): Promise<string>
-  str_replace(command: At & { readonly old_str: string; readonly new_str?: string }): Promise<string>
-  insert(command: At & { readonly insert_line: number; readonly insert_text: string }): Promise<string>
-  delete(command: At): Promise<string>
+  view(command: PathArgument & { readonly view_range?: readonly number[] }): Promise<string>
+  create(command: PathArgument & { readonly file_text: string }): Promise<string>
+  str_replace(command: PathArgument & { readonly old_str: string; readonly new_str?: string }): Promise<string>
+  insert(command: PathArgument & { readonly insert_line: number; readonly insert_text: string }): Promise<string>
+  delete(command: PathArgument): Promise<string>
   rename(command: { readonly old_path: string; readonly new_path: string }): Promise<string>
 }
 
 const root = '/memories'
-/** Has a file for each subject that agents remember something about, whatever they are built with. These files cannot be written. */
-const known = `${root}/known`
-/** Subjects in one answer. A guess. */
-const mostSubjects = 200
+/** A read-only directory with one file per subject in the agents' shared memory, whichever framework wrote it. */
+const sharedMemoryDir = `${root}/known`
+/** Maximum number of subjects in one listing. Untuned. */
+const maxSubjects = 200
 const prefix = 'file'
-/** Of a file in one answer. It is the limit that the tool describes to Claude. */
-const shownCharacters = 16_000
-/** Agents that insert lines into one file at once wait for each other. A guess: some dozens. */
-const mostTries = 50
+/** Maximum length of a file view, which is the limit that the tool describes to Claude. */
+const maxViewCharacters = 16_000
+/** Concurrent line insertions into one file retry on a version conflict. Untuned; allows for a few dozen agents. */
+const maxAttempts = 50
 
-/** `/memories/a/b.md` is the entry `file/a/b.md`. The root is `file`. */
+/** Maps a path to an entry key: `/memories/a/b.md` is `file/a/b.md`, and the root is `file`. */
 function keyOf(path: string): string {
   const [, first, ...parts] = path.replace(/\/$/, '').split('/')
   const isInside = path.startsWith('/') && `/${first ?? ''}` === root
@@ -43,7 +43,8 @@ function keyOf(path: string): string {
 }
 
 function writableKeyOf(path: string): string {
-  if (`${path}/`.startsWith(`${known}/`)) throw new Error(`${known} cannot be written: write a file of your own`)
+  if (`${path}/`.startsWith(`${sharedMemoryDir}/`))
+    throw new Error(`${sharedMemoryDir} cannot be written: write a file of your own`)
   return keyOf(path)
 }
 
@@ -54,48 +55,49 @@ export function memoryFiles(space: ClientSpace): MemoryFiles {
     const { exists, value, version } = await space.text(key).get()
     return exists ? { value, version } : undefined
   }
-  /** The files at a path, which may be one file or a folder. */
-  const below = async (path: string): Promise<readonly { readonly key: string; readonly value: string }[]> => {
+  /** Returns the files at a path, which may name a file or a directory. */
+  const filesAt = async (path: string): Promise<readonly { readonly key: string; readonly value: string }[]> => {
     const key = keyOf(path)
     const files: { readonly key: string; readonly value: string }[] = []
     const file = await read(path)
     if (file !== undefined) files.push({ key, value: file.value })
-    for await (const { key: found, value } of space.entries(`${key}/`)) {
-      if (typeof value === 'string') files.push({ key: found, value })
+    for await (const { key: childKey, value } of space.entries(`${key}/`)) {
+      if (typeof value === 'string') files.push({ key: childKey, value })
     }
     return files
   }
   const missing = (path: string): Error => new Error(`The path ${path} does not exist. Please provide a valid path.`)
-  const subjects = async (most: number): Promise<readonly string[]> => {
+  const subjects = async (limit: number): Promise<readonly string[]> => {
     const names = new Set<string>()
     for await (const { about } of space.memory.list()) {
-      names.add(`${known}/${about}`)
-      if (names.size === most) break
+      names.add(`${sharedMemoryDir}/${about}`)
+      if (names.size === limit) break
     }
     return [...names]
   }
   const facts = async (about: string): Promise<string> => {
     const lines: string[] = []
-    for await (const memory of space.memory.list({ about, isExact: true })) lines.push(textOf(memory))
+    for await (const memory of space.memory.list({ about, isExact: true })) lines.push(memoryText(memory))
     return lines.join('\n')
   }
   return {
     async view({ path, view_range: range }) {
-      if (path === known)
-        return ['What agents remember. Each subject is a file:', ...(await subjects(mostSubjects))].join('\n')
-      const isKnown = path.startsWith(`${known}/`)
-      const file = isKnown ? { value: await facts(path.slice(known.length + 1)) } : await read(path)
-      if (isKnown && file?.value === '') throw missing(path)
-      if (file !== undefined) return `Here's the content of ${path} with line numbers:\n${numbered(file.value, range)}`
-      const files = await below(path)
+      if (path === sharedMemoryDir)
+        return ['What agents remember. Each subject is a file:', ...(await subjects(maxSubjects))].join('\n')
+      const isSharedMemory = path.startsWith(`${sharedMemoryDir}/`)
+      const file = isSharedMemory ? { value: await facts(path.slice(sharedMemoryDir.length + 1)) } : await read(path)
+      if (isSharedMemory && file?.value === '') throw missing(path)
+      if (file !== undefined)
+        return `Here's the content of ${path} with line numbers:\n${withLineNumbers(file.value, range)}`
+      const files = await filesAt(path)
       if (files.length === 0 && keyOf(path) !== prefix) throw missing(path)
-      const others = keyOf(path) === prefix && (await subjects(1)).length > 0 ? `\n-\t${known}` : ''
-      return `Here're the files and directories up to 2 levels deep in ${path}, excluding hidden items and node_modules:\n${listed(path, files)}${others}`
+      const others = keyOf(path) === prefix && (await subjects(1)).length > 0 ? `\n-\t${sharedMemoryDir}` : ''
+      return `Here're the files and directories up to 2 levels deep in ${path}, excluding hidden items and node_modules:\n${formatListing(path, files)}${others}`
     },
     async create({ path, file_text: text }) {
       if (writableKeyOf(path) === prefix) throw new Error(`${path} is a directory`)
       if ((await read(path)) !== undefined) throw new Error(`File ${path} already exists`)
-      // A text without a character does not exist.
+      // An empty text entry does not exist, so store a newline instead.
       await space.text(keyOf(path)).replace('', text === '' ? '\n' : text).durable
       return `File created successfully at: ${path}`
     },
@@ -109,7 +111,7 @@ export function memoryFiles(space: ClientSpace): MemoryFiles {
       for (let tries = 1; ; tries++) {
         const file = await read(path)
         if (file === undefined) throw missing(path)
-        const { at, inserted } = placeIn(file.value, line, text)
+        const { at, inserted } = planInsertion(file.value, line, text)
         try {
           await space.transact((tx) => {
             tx.expect(keyOf(path), file.version)
@@ -117,14 +119,14 @@ export function memoryFiles(space: ClientSpace): MemoryFiles {
           }).durable
           return `The file ${path} has been edited.`
         } catch (error) {
-          // Another agent was faster, and the line may be elsewhere now.
-          if (!(error instanceof SkeinError && error.code === 'version_mismatch') || tries === mostTries) throw error
+          // Another agent edited the file first, and the line may have moved.
+          if (!(error instanceof SkeinError && error.code === 'version_mismatch') || tries === maxAttempts) throw error
         }
       }
     },
     async delete({ path }) {
       if (keyOf(path) === prefix) throw new Error(`${root} itself cannot be deleted`)
-      const files = await below(path)
+      const files = await filesAt(path)
       if (files.length === 0) throw missing(path)
       await space.transact((tx) => {
         for (const { key } of files) tx.delete(key)
@@ -135,9 +137,9 @@ export function memoryFiles(space: ClientSpace): MemoryFiles {
       const [old, fresh] = [writableKeyOf(from), writableKeyOf(to)]
       if (old === prefix || fresh === prefix) throw new Error(`${root} itself cannot be renamed`)
       if (`${fresh}/`.startsWith(`${old}/`)) throw new Error(`${to} is inside ${from}`)
-      const files = await below(from)
+      const files = await filesAt(from)
       if (files.length === 0) throw missing(from)
-      if ((await below(to)).length > 0) throw new Error(`The destination ${to} already exists`)
+      if ((await filesAt(to)).length > 0) throw new Error(`The destination ${to} already exists`)
       await space.transact((tx) => {
         for (const { key, value } of files) {
           tx.text(fresh + key.slice(old.length)).replace('', value)
@@ -149,17 +151,17 @@ export function memoryFiles(space: ClientSpace): MemoryFiles {
   }
 }
 
-function numbered(text: string, [from = 1, to = -1]: readonly number[] = []): string {
+function withLineNumbers(text: string, [from = 1, to = -1]: readonly number[] = []): string {
   const lines = text.split('\n')
   if (from < 1 || from > lines.length) throw new Error(`Invalid view_range: the file has ${lines.length} lines`)
-  const shown = lines.slice(from - 1, to === -1 ? undefined : to)
-  const whole = shown.map((line, at) => `${String(from + at).padStart(6)}\t${line}`).join('\n')
-  if (whole.length <= shownCharacters) return whole
-  return `${whole.slice(0, shownCharacters).toWellFormed()}\n[cut off here: read the rest with view_range]`
+  const selected = lines.slice(from - 1, to === -1 ? undefined : to)
+  const output = selected.map((line, index) => `${String(from + index).padStart(6)}\t${line}`).join('\n')
+  if (output.length <= maxViewCharacters) return output
+  return `${output.slice(0, maxViewCharacters).toWellFormed()}\n[cut off here: read the rest with view_range]`
 }
 
-/** Folders, and files up to two levels deep, each with the size of everything in it. */
-function listed(path: string, files: readonly { readonly key: string; readonly value: string }[]): string {
+/** Lists directories and files up to two levels deep, each with its total size. */
+function formatListing(path: string, files: readonly { readonly key: string; readonly value: string }[]): string {
   const base = path.replace(/\/$/, '')
   const sizes = new Map([[base, 0]])
   for (const { key, value } of files) {
@@ -175,13 +177,13 @@ function listed(path: string, files: readonly { readonly key: string; readonly v
     .join('\n')
 }
 
-/** Where to insert a line, so that it stays a line of its own. */
-function placeIn(file: string, line: number, text: string): { readonly at: number; readonly inserted: string } {
+/** Returns the offset and text for an insertion, adding newlines so that it forms a line of its own. */
+function planInsertion(file: string, line: number, text: string): { readonly at: number; readonly inserted: string } {
   const lines = file === '' ? [] : file.split('\n')
   if (!Number.isInteger(line) || line < 0 || line > lines.length) {
     throw new Error(`Invalid insert_line ${line}: it must be from 0 to ${lines.length}`)
   }
-  const at = lines.slice(0, line).reduce((sum, one) => sum + one.length + 1, 0)
+  const at = lines.slice(0, line).reduce((sum, previousLine) => sum + previousLine.length + 1, 0)
   if (at > file.length) return { at: file.length, inserted: file === '' ? text : `\n${text.replace(/\n$/, '')}` }
   return { at, inserted: text.endsWith('\n') || file === '' ? text : `${text}\n` }
 }

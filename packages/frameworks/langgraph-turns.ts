@@ -1,4 +1,4 @@
-/** A turn of a graph that outlives the host on which it began. */
+/** Runs a turn of a LangGraph graph so that it survives the loss of the host on which it began. */
 import { Command } from '@langchain/langgraph'
 import { SkeinSaver } from './saver.ts'
 import type { Turn, TurnOptions } from './turn.ts'
@@ -16,8 +16,9 @@ interface Graph {
 }
 
 /**
- * Runs a graph from where an earlier worker left it, and returns its state. Call it in the `run` of a task. An interrupt becomes a question in the
- * console. Further options are those of `graph.stream`, such as `recursionLimit`, `context` and `callbacks`.
+ * Runs a graph, resuming where an earlier worker left off, and returns its state. Call it in the `run` of a task. An
+ * interrupt becomes a question in the console. Other options are passed to `graph.stream`, such as `recursionLimit`,
+ * `context` and `callbacks`.
  */
 export async function takeTurn<Given extends Graph>(
   graph: Given,
@@ -29,13 +30,13 @@ export async function takeTurn<Given extends Graph>(
   if (graph.checkpointer instanceof SkeinSaver) await graph.checkpointer.beginTurn(thread, turn, ifBusy)
   const names = { ...(options as { configurable?: object }).configurable, thread_id: thread, turn: turn.id }
   const config = { durability: 'sync', ...options, configurable: names, signal: turn.signal }
-  const run = async (given: unknown): Promise<void> => {
-    for await (const event of await graph.stream(given as never, config)) await onEvent?.(event)
+  const run = async (graphInput: unknown): Promise<void> => {
+    for await (const event of await graph.stream(graphInput as never, config)) await onEvent?.(event)
   }
   for (;;) {
     const { values, next, metadata, tasks } = await graph.getState({ configurable: { thread_id: thread } })
     const interrupts = tasks.flatMap(({ interrupts }) => interrupts)
-    // `SkeinSaver` keeps the name of the turn with each checkpoint.
+    // `SkeinSaver` stores the turn's id with each checkpoint.
     const { turn: last } = (metadata ?? {}) as { readonly turn?: unknown }
     if (last !== turn.id) await run(input)
     else if (interrupts.length > 0) {

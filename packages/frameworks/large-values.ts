@@ -1,83 +1,92 @@
 /**
- * Texts of any size in a space. A short text stands in the entry that needs it. A longer one is split at fixed distances from its start, and
- * each piece is an entry that is named by its digest and never changes. So a text that only grew, such as the messages of a conversation,
- * shares all pieces but the last with the one before.
+ * Stores strings of any size in a space. A short string is inlined in the entry that uses it. A longer one is split at
+ * fixed offsets into immutable, content-addressed pieces, each an entry named by its digest. A string that has only
+ * grown, such as the messages of a conversation, therefore shares all but its last piece with its previous version.
  */
 import { toHex, utf8 } from '../../src/base/bytes.ts'
 import { SkeinError } from '../../src/base/errors.ts'
 import type { ClientSpace, ClientTransaction } from '../client/index.ts'
 
-/** The text itself, or the digests of its pieces. */
+/** The string itself, or the digests of its pieces. */
 export type StoredText = string | readonly string[]
 
-/** Characters of texts that stand in one entry. Each takes at most three bytes, and `limits.valueBytes` holds 87,000 of those. */
-export const inlineCharacters = 50_000
 /**
- * Pieces grow with the square root of their distance from the start. A change at the end stores half a piece again and the digests of all, and this
- * makes the sum of both small for texts of any length.
+ * Maximum length of an inlined string. A character takes at most three bytes, and `limits.valueBytes` holds 87,000 such
+ * characters.
+ */
+export const maxInlineCharacters = 50_000
+/**
+ * Piece length grows with the square root of the offset. An append rewrites half a piece on average, plus the digests
+ * of all pieces; this choice keeps their sum small for strings of any length.
  */
 const pieceLength = (from: number): number =>
-  Math.min(inlineCharacters, Math.max(1_000, Math.round(20 * Math.sqrt(from))))
-/** Of the pieces in one transaction. With the entries that need them, and three bytes for each, they stay below `limits.deltaBytes`. */
-const transactionCharacters = 250_000
-/** Pieces in one transaction. Each takes three of its `limits.transactOperations`. */
-export const piecesAtOnce = 250
-/** Pieces that are read at the same time. A guess: well below `limits.clientRequests`. */
-const readsAtOnce = 64
-/** Entries that are deleted in one transaction. A guess. */
-const deletesAtOnce = 500
-/** Characters of an encoded name in a key. With five names, a key stays below `limits.keyBytes`. */
-const nameCharacters = 80
+  Math.min(maxInlineCharacters, Math.max(1_000, Math.round(20 * Math.sqrt(from))))
+/**
+ * Maximum total length of the pieces in one transaction. At three bytes per character, and with the entries that refer
+ * to them, they stay below `limits.deltaBytes`.
+ */
+const maxTransactionCharacters = 250_000
+/** Each piece uses three of the transaction's `limits.transactOperations`. */
+export const maxPiecesPerTransaction = 250
+/** Untuned; well below `limits.clientRequests`. */
+const maxConcurrentReads = 64
+/** Untuned. */
+const maxDeletesPerTransaction = 500
+/** Maximum length of an encoded name in a key, such that a key of five names stays below `limits.keyBytes`. */
+const maxNameCharacters = 80
 
-/** The version of every entry that does not exist. */
+/** The version of any entry that does not exist. */
 export const missingVersion = '~00000000000000'
 
-/** What stands between the prefix of the pieces and a digest in the key that marks a piece for deletion: see pruning.ts. */
+/** Inserted between the pieces' prefix and a digest to form the key that marks a piece for deletion. See pruning.ts. */
 export const unusedMark = '~unused-'
 
-/** Runs in every transaction, which it can make fail. */
-export type Check = (tx: ClientTransaction) => void
+/** A guard that is added to every transaction, and can make it fail. */
+export type TransactionGuard = (tx: ClientTransaction) => void
 
-/** The long texts of one write. */
+/** Collects and writes the pieces of the long strings in one write. */
 export class LongTexts {
   readonly #space: ClientSpace
   readonly #prefix: string
   /** Digests of pieces that need not be written again. */
-  readonly #known: ReadonlySet<string>
+  readonly #stored: ReadonlySet<string>
   readonly #pieces = new Map<string, string>()
 
-  constructor(space: ClientSpace, prefix: string, known: readonly string[] = []) {
+  constructor(space: ClientSpace, prefix: string, storedDigests: readonly string[] = []) {
     this.#space = space
     this.#prefix = prefix
-    this.#known = new Set(known)
+    this.#stored = new Set(storedDigests)
   }
 
-  /** Returns what to store in the place of the text. */
-  async add(text: string, most: number = inlineCharacters): Promise<StoredText> {
-    if (text.length <= most) return text
+  /** Adds a string, and returns the value to store in its place. */
+  async add(text: string, maxInline: number = maxInlineCharacters): Promise<StoredText> {
+    if (text.length <= maxInline) return text
     return Promise.all(
-      piecesOf(text).map(async (piece) => {
+      splitIntoPieces(text).map(async (piece) => {
         const digest = await sha256Of(piece)
-        if (!this.#known.has(digest)) this.#pieces.set(digest, piece)
+        if (!this.#stored.has(digest)) this.#pieces.set(digest, piece)
         return digest
       }),
     )
   }
 
   get fitsOneTransaction(): boolean {
-    return this.#pieces.size <= piecesAtOnce && [...this.#pieces.values()].join('').length <= transactionCharacters
+    return (
+      this.#pieces.size <= maxPiecesPerTransaction &&
+      [...this.#pieces.values()].join('').length <= maxTransactionCharacters
+    )
   }
 
   /**
-   * Writes the pieces, and then or at the same time the entries that need them. So a reader finds either the whole text or nothing. `check` runs
-   * in every transaction, which it can make fail.
+   * Writes the pieces, and in the last transaction the entries that refer to them, so that a reader finds either the
+   * whole string or nothing. `check` is added to every transaction, and can make it fail.
    */
-  async write(entries: (tx: ClientTransaction) => void, check: Check = () => undefined): Promise<void> {
+  async write(entries: (tx: ClientTransaction) => void, check: TransactionGuard = () => undefined): Promise<void> {
     const batches: (readonly [digest: string, piece: string])[][] = [[]]
     let characters = 0
     for (const [digest, piece] of this.#pieces) {
       characters += piece.length
-      if (characters > transactionCharacters || batches.at(-1)?.length === piecesAtOnce) {
+      if (characters > maxTransactionCharacters || batches.at(-1)?.length === maxPiecesPerTransaction) {
         batches.push([])
         characters = piece.length
       }
@@ -87,7 +96,8 @@ export class LongTexts {
       await this.#space.transact((tx) => {
         check(tx)
         for (const [digest, piece] of batch) {
-          // Setting an equal value would write nothing, and only a new write survives a concurrent deletion.
+          // Delete first: setting an equal value would be a no-op, and only a fresh write survives a concurrent
+          // deletion.
           tx.delete(this.#prefix + unusedMark + digest)
           tx.delete(this.#prefix + digest)
           tx.register(this.#prefix + digest).set(piece)
@@ -98,26 +108,29 @@ export class LongTexts {
   }
 }
 
-/** The digests of its pieces. */
-export function piecesIn(stored: StoredText): readonly string[] {
+/** Returns the digests of a stored string's pieces; none if it is inlined. */
+export function pieceDigestsOf(stored: StoredText): readonly string[] {
   return typeof stored === 'string' ? [] : stored
 }
 
-/** Fails with `not_found` if pieces were deleted. Writes arrive in causal order, so they were here before their reader knew of them. */
+/**
+ * Reassembles a stored string. Fails with `not_found` if pieces were deleted. They cannot merely be late: writes arrive
+ * in causal order, so pieces precede any reference to them.
+ */
 export async function readText(space: ClientSpace, prefix: string, stored: StoredText): Promise<string> {
   if (typeof stored === 'string') return stored
   const pieces: string[] = []
-  for (let from = 0; from < stored.length; from += readsAtOnce) {
-    const reads = stored.slice(from, from + readsAtOnce).map(async (digest) => {
+  for (let from = 0; from < stored.length; from += maxConcurrentReads) {
+    const reads = stored.slice(from, from + maxConcurrentReads).map(async (digest) => {
       const { value } = await space.register<string>(prefix + digest).get()
-      return value ?? deleted(prefix + digest)
+      return value ?? throwDeleted(prefix + digest)
     })
     pieces.push(...(await Promise.all(reads)))
   }
   return pieces.join('')
 }
 
-/** Undefined if pieces of the text were deleted. */
+/** Awaits a read, and returns undefined if pieces of its string were deleted. */
 export async function unlessDeleted<T>(read: Promise<T>): Promise<T | undefined> {
   try {
     return await read
@@ -127,32 +140,36 @@ export async function unlessDeleted<T>(read: Promise<T>): Promise<T | undefined>
   }
 }
 
-export function isMismatch(error: unknown): boolean {
+export function isVersionMismatch(error: unknown): boolean {
   return error instanceof SkeinError && error.code === 'version_mismatch'
 }
 
-function deleted(key: string): never {
+function throwDeleted(key: string): never {
   throw new SkeinError('not_found', `${key} was deleted`)
 }
 
 /** Deletes all entries under a prefix. */
-export async function deleteAll(space: ClientSpace, prefix: string, check: Check = () => undefined): Promise<void> {
+export async function deleteAll(
+  space: ClientSpace,
+  prefix: string,
+  check: TransactionGuard = () => undefined,
+): Promise<void> {
   const keys: string[] = []
   for await (const { key } of space.entries(prefix)) keys.push(key)
   await deleteKeys(space, keys, check)
 }
 
-export async function deleteKeys(space: ClientSpace, keys: readonly string[], check: Check): Promise<void> {
-  for (let from = 0; from < keys.length; from += deletesAtOnce) {
+export async function deleteKeys(space: ClientSpace, keys: readonly string[], check: TransactionGuard): Promise<void> {
+  for (let from = 0; from < keys.length; from += maxDeletesPerTransaction) {
     await space.transact((tx) => {
       check(tx)
-      for (const key of keys.slice(from, from + deletesAtOnce)) tx.delete(key)
+      for (const key of keys.slice(from, from + maxDeletesPerTransaction)) tx.delete(key)
     }).durable
   }
 }
 
-/** A character outside of the basic plane takes two units, which must stay together. */
-function piecesOf(text: string): string[] {
+/** Splits a string into pieces without separating a surrogate pair. */
+function splitIntoPieces(text: string): string[] {
   const pieces: string[] = []
   for (let from = 0; from < text.length; from += pieces.at(-1)?.length ?? 0) {
     const length = pieceLength(from)
@@ -162,16 +179,22 @@ function piecesOf(text: string): string[] {
   return pieces
 }
 
-/** Names joined to a key, each followed by a slash. A long name is replaced by its digest, which no other name can look like. */
+/**
+ * Joins names into a key path, each followed by a slash. A long name is replaced by `#` and its digest, which cannot
+ * collide with an encoded name.
+ */
 export async function keyPath(...names: readonly string[]): Promise<string> {
   const parts = names.map(async (name) => {
     const encoded = encodeURIComponent(name)
-    return encoded.length <= nameCharacters ? encoded : `#${await sha256Of(name)}`
+    return encoded.length <= maxNameCharacters ? encoded : `#${await sha256Of(name)}`
   })
   return (await Promise.all(parts)).map((part) => `${part}/`).join('')
 }
 
-/** SHA-256, because names and texts come from users, and two of them must never share an entry. */
+/**
+ * A cryptographic hash is required, because names and strings come from users and two of them must never share an
+ * entry.
+ */
 export async function sha256Of(text: string): Promise<string> {
   return toHex(new Uint8Array(await crypto.subtle.digest('SHA-256', utf8(text))))
 }

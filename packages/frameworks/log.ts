@@ -1,23 +1,27 @@
 /**
- * A conversation, or anything else that grows at its end. Each call of `append` writes one entry, so its items stay together, and its cost does not grow
- * with the log. docs/internals/conversations.md describes the entries, which the Python client reads and writes too.
+ * An append-only sequence, such as a conversation. Each call of `append` writes one entry, so its items stay contiguous
+ * and its cost is independent of the log's length. docs/internals/conversations.md describes the entries, which the
+ * Python client also reads and writes.
  */
 import { SkeinError } from '../../src/base/errors.ts'
 import type { ClientSpace, ClientTransaction } from '../client/index.ts'
 import { LongTexts, deleteAll, sha256Of, missingVersion, keyPath, readText, type StoredText } from './large-values.ts'
 import { beginTurn, type IfBusy, type Turn } from './turn.ts'
 
-/** Entries are listed in ascending order, and the last one must come first. So keys hold the time until this one. */
-const lastMs = 9_999_999_999_999
-/** Of a change, while others change the end of the log too. A guess. */
-const mostTries = 50
+/**
+ * Entries are listed in ascending key order, but the newest must come first, so a key holds this value minus the
+ * timestamp.
+ */
+const maxTimestampMs = 9_999_999_999_999
+/** Maximum attempts at a change that races with other changes to the end of the log. Untuned. */
+const maxAttempts = 50
 
 interface Row {
-  /** A list as JSON. */
+  /** A JSON array. */
   readonly items: StoredText
   /** The last entry that the writer had seen. */
   readonly after?: string
-  /** The agent framework whose items these are. Version 0.2 did not write it. */
+  /** The agent framework to which the items belong. Absent in entries written by version 0.2. */
   readonly framework?: string
 }
 
@@ -31,14 +35,14 @@ interface Appended<Item> {
 }
 
 interface Change<Item> {
-  /** How many items are removed from the end. */
+  /** The number of items to remove from the end. */
   readonly removes?: number
   readonly items?: readonly Item[]
-  /** A name that makes the change happen once. */
+  /** An idempotency key. */
   readonly once?: string
-  /** Called with the items that are to be removed. If it returns false, nothing is changed. */
+  /** Called with the items to be removed. If it returns false, nothing is changed. */
   readonly decide?: (removed: readonly Item[]) => Promise<boolean>
-  /** Written together with the change. */
+  /** Additional writes for the same transaction. */
   readonly also?: (tx: ClientTransaction) => void
 }
 
@@ -46,10 +50,13 @@ export class Log<Item = unknown> {
   readonly #space: ClientSpace
   readonly #names: readonly string[]
   /** The name of the last entry that this object has read or written. */
-  #seen: string | undefined = undefined
+  #lastSeen: string | undefined = undefined
   readonly #framework: string | undefined
 
-  /** The log `a`, `b` is below the log `a`, and is deleted with it. A log of one framework refuses entries of another. */
+  /**
+   * `names` is a path: the log `a`, `b` is nested in the log `a`, and is deleted with it. A log of one framework
+   * rejects entries of another.
+   */
   constructor(space: ClientSpace, names: string | readonly string[], framework?: string) {
     this.#space = space
     this.#names = [names].flat()
@@ -61,7 +68,7 @@ export class Log<Item = unknown> {
     await beginTurn(this.#space, turn, `log/${await keyPath(...this.#names)}@turn`, ifBusy)
   }
 
-  /** Returns false if the same `once` was appended before. Then nothing is written. */
+  /** Appends items. Returns false, and writes nothing, if the same `once` key was used before. */
   async append(items: readonly Item[], { once }: { readonly once?: string } = {}): Promise<boolean> {
     return items.length === 0 || (await this.change({ items, ...(once !== undefined && { once }) })) !== undefined
   }
@@ -80,23 +87,28 @@ export class Log<Item = unknown> {
       const texts = new LongTexts(this.#space, `${prefix}parts/`)
       const rows = new Map<string, { readonly row: Row | undefined; readonly version?: string }>()
       const removed: Item[] = []
-      for await (const last of removes > 0 || this.#seen === undefined ? this.read(Math.max(removes, 1)) : []) {
-        const kept = last.items.slice(0, Math.max(0, last.items.length + removed.length - removes))
-        if (kept.length === last.items.length) break
-        removed.unshift(...last.items.slice(kept.length))
+      for await (const last of removes > 0 || this.#lastSeen === undefined ? this.read(Math.max(removes, 1)) : []) {
+        const remaining = last.items.slice(0, Math.max(0, last.items.length + removed.length - removes))
+        if (remaining.length === last.items.length) break
+        removed.unshift(...last.items.slice(remaining.length))
         const { name, version, after } = last
         const row =
-          kept.length === 0
+          remaining.length === 0
             ? undefined
-            : { items: await texts.add(JSON.stringify(kept)), ...(after && { after }), ...(framework && { framework }) }
+            : {
+                items: await texts.add(JSON.stringify(remaining)),
+                ...(after && { after }),
+                ...(framework && { framework }),
+              }
         rows.set(`${prefix}items/${name}`, { row, version })
       }
       if (decide !== undefined && !(await decide(removed))) return undefined
-      const after = this.#seen
-      // An answer follows its question, whatever the clocks of their writers say.
+      const after = this.#lastSeen
+      // Order the entry after the last one seen, so that a reply follows its prompt despite clock skew between their
+      // writers.
       const atMs = Math.max(Date.now(), after === undefined ? 0 : timeOf(after) + 1)
       const id = marker?.slice(0, 32) ?? crypto.randomUUID().replaceAll('-', '')
-      const name = `${String(lastMs - atMs).padStart(13, '0')}-${id}`
+      const name = `${String(maxTimestampMs - atMs).padStart(13, '0')}-${id}`
       if (items.length > 0) {
         const stored = await texts.add(JSON.stringify(items))
         const row = { items: stored, ...(after !== undefined && { after }), ...(framework && { framework }) }
@@ -117,16 +129,16 @@ export class Log<Item = unknown> {
           }
           also?.(tx)
         })
-        if (items.length > 0) this.#seen = name
+        if (items.length > 0) this.#lastSeen = name
         return removed
       } catch (error) {
-        if (!(error instanceof SkeinError && error.code === 'version_mismatch') || tries === mostTries) throw error
+        if (!(error instanceof SkeinError && error.code === 'version_mismatch') || tries === maxAttempts) throw error
         if (marker !== undefined && (await this.#space.has(`${prefix}once/${marker}`))) return undefined
       }
     }
   }
 
-  /** Yields what was appended, the last first. */
+  /** Yields the appended batches, newest first. */
   async *read(limit?: number): AsyncGenerator<Appended<Item>, void, void> {
     const prefix = `log/${await keyPath(...this.#names)}@`
     const ids = new Set<string>()
@@ -134,7 +146,7 @@ export class Log<Item = unknown> {
     for await (const { key, value, version } of this.#space.entries(query)) {
       const name = key.slice(query.prefix.length)
       const [, id = ''] = name.split('-')
-      // Two nodes that got the same operation have both written it.
+      // Skip duplicates, which arise if two nodes both received the same operation.
       if (ids.has(id)) continue
       const { items: stored, after, framework = this.#framework } = value as unknown as Row
       if (framework !== this.#framework) {
@@ -143,39 +155,39 @@ export class Log<Item = unknown> {
           `conversation ${JSON.stringify(this.#names.join('/'))} in space ${JSON.stringify(this.#space.name)} belongs to ${framework}, and ${this.#framework ?? 'this log'} cannot continue it. Give each framework conversations with other names.`,
         )
       }
-      if (ids.size === 0) this.#seen = name
+      if (ids.size === 0) this.#lastSeen = name
       ids.add(id)
       const items = JSON.parse(await readText(this.#space, `${prefix}parts/`, stored)) as Item[]
       yield { items, atMs: timeOf(name), name, version, ...(after !== undefined && { after }) }
     }
   }
 
-  /** The last items, in the order in which they were appended. */
-  async last(most: number = Infinity): Promise<Item[]> {
-    if (most <= 0) return []
-    const found: Item[][] = []
+  /** Returns the last `limit` items, in the order in which they were appended. */
+  async last(limit: number = Infinity): Promise<Item[]> {
+    if (limit <= 0) return []
+    const batches: Item[][] = []
     let count = 0
-    for await (const { items } of this.read(Number.isFinite(most) ? 2 * most : undefined)) {
-      found.push([...items])
+    for await (const { items } of this.read(Number.isFinite(limit) ? 2 * limit : undefined)) {
+      batches.push([...items])
       count += items.length
-      if (count >= most) break
+      if (count >= limit) break
     }
-    return found.reverse().flat().slice(-most)
+    return batches.reverse().flat().slice(-limit)
   }
 
-  /** Deletes the log and all below it. */
+  /** Deletes the log and all logs nested in it. */
   async clear(): Promise<void> {
     const path = await keyPath(...this.#names)
-    this.#seen = undefined
+    this.#lastSeen = undefined
     for (const prefix of [`log/${path}`, `logs/${path}`]) await deleteAll(this.#space, prefix)
   }
 }
 
-/** The names of the logs that begin with these names. */
-export async function* logsIn(space: ClientSpace, ...names: readonly string[]): AsyncGenerator<readonly string[]> {
+/** Yields the paths of the logs that begin with these names. */
+export async function* listLogs(space: ClientSpace, ...names: readonly string[]): AsyncGenerator<readonly string[]> {
   for await (const { value } of space.entries(`logs/${await keyPath(...names)}`)) yield value as readonly string[]
 }
 
 function timeOf(name: string): number {
-  return lastMs - Number(name.split('-')[0])
+  return maxTimestampMs - Number(name.split('-')[0])
 }

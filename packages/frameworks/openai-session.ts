@@ -1,4 +1,4 @@
-/** Sessions of the OpenAI Agents SDK in a space. */
+/** Stores OpenAI Agents SDK sessions in a space. */
 import type {
   AgentInputItem,
   SessionHistoryTransactionArgs,
@@ -12,7 +12,7 @@ import type { ClientSpace } from '../client/index.ts'
 import { deleteAll, keyPath } from './large-values.ts'
 import { Log } from './log.ts'
 
-/** In Python, the SDK has other items. */
+/** Distinct from the Python SDK, whose items have a different format. */
 export const framework = '@openai/agents'
 
 export class SkeinSession implements SessionHistoryTransactionAwareSession {
@@ -34,7 +34,7 @@ export class SkeinSession implements SessionHistoryTransactionAwareSession {
     return (await this.#log.last(limit)).map(itemOf)
   }
 
-  /** Adds the items as a whole: those of other agents come before or after them. */
+  /** Appends the items atomically: other agents' items come before or after them, never between. */
   async addItems(items: AgentInputItem[]): Promise<void> {
     await this.#log.append(items.map(jsonWithBytes))
   }
@@ -49,9 +49,12 @@ export class SkeinSession implements SessionHistoryTransactionAwareSession {
     await deleteAll(this.#space, await this.#prefix())
   }
 
-  /** Applies the change once, however often it is repeated. It fails if the history does not end as expected. */
+  /**
+   * Applies the transaction at most once per `operationId`. Fails if the history does not end with the expected items.
+   */
   async applyHistoryTransaction({ operationId, transaction }: SessionHistoryTransactionArgs): Promise<void> {
-    if (typeof operationId !== 'string' || operationId.trim() === '') throw refusal('operationId must be a name')
+    if (typeof operationId !== 'string' || operationId.trim() === '')
+      throw invalidArgument('operationId must be a name')
     const key = `${await this.#prefix()}operations/${await keyPath(operationId)}`
     const digest = digestOf(jsonWithBytes(transaction))
     const isReplacement = transaction.type === 'replace_suffix'
@@ -63,9 +66,10 @@ export class SkeinSession implements SessionHistoryTransactionAwareSession {
       decide: async (removed) => {
         const { value: applied } = await this.#space.register<string>(key).get()
         if (applied === digest) return false
-        if (applied !== undefined) throw refusal(`operation ${operationId} was applied with another transaction`)
+        if (applied !== undefined)
+          throw invalidArgument(`operation ${operationId} was applied with another transaction`)
         if (digestOf([...removed]) === digestOf(suffix.map(jsonWithBytes))) return true
-        throw refusal(`session ${this.#id} does not end with the expected items`)
+        throw invalidArgument(`session ${this.#id} does not end with the expected items`)
       },
       also: (tx) => tx.register<string>(key).set(digest),
     })
@@ -76,10 +80,10 @@ export class SkeinSession implements SessionHistoryTransactionAwareSession {
   }
 }
 
-/** Files and images can be bytes, which JSON lacks. */
+/** Converts a value to JSON, encoding byte arrays (files and images) as base64. */
 export function jsonWithBytes(value: unknown): Value {
   const text = JSON.stringify(value, function (this: Readonly<Record<string, unknown>>, name: string, json: unknown) {
-    const original = this[name] // a `Buffer` has already become something else in `json`
+    const original = this[name] // in `json`, `toJSON` has already converted a `Buffer`
     return original instanceof Uint8Array ? { $bytes: btoa(binaryString(original)) } : json
   })
   return JSON.parse(text) as Value
@@ -92,6 +96,6 @@ export function itemOf(json: Value): AgentInputItem {
   }) as AgentInputItem
 }
 
-function refusal(message: string): SkeinError {
+function invalidArgument(message: string): SkeinError {
   return new SkeinError('invalid_argument', message)
 }

@@ -1,4 +1,4 @@
-/** A turn of an agent of the OpenAI Agents SDK that outlives the host on which it began. */
+/** Runs a turn of an OpenAI Agents SDK agent so that it survives the loss of the host on which it began. */
 import { RunContext, RunState, Runner, StreamedRunResult } from '@openai/agents-core'
 import type { Agent, AgentInputItem, NonStreamRunOptions } from '@openai/agents-core'
 import type { Value } from '../../src/base/value.ts'
@@ -7,7 +7,7 @@ import { Log } from './log.ts'
 import { SkeinSession, framework, itemOf, jsonWithBytes } from './openai-session.ts'
 import type { Turn, TurnOptions } from './turn.ts'
 
-/** A turn ends with its answer, or has the state of the run at a question. */
+/** The saved progress of a turn: its final reply, or the state of a run that is waiting for approval. */
 type Step =
   | { readonly answer: string; readonly items: readonly Value[] }
   | { readonly state: string; readonly earlier: number }
@@ -19,9 +19,11 @@ interface AgentTurnOptions<Context> extends TurnOptions, Omit<NonStreamRunOption
 }
 
 /**
- * Runs an agent from where an earlier worker left it, and returns its answer. Call it in the `run` of a task. A tool that needs approval becomes a
- * question in the console. The session gets the items when the turn is over, so one that was given up does no harm. Further options are those of
- * `run`, such as `context` and `maxTurns`.
+ * Runs an agent, resuming where an earlier worker left off, and returns its reply. Call it in the `run` of a task.
+ *
+ * A tool call that needs approval becomes a question in the console. The items are added to the session only when the
+ * turn completes, so an abandoned turn leaves it unchanged. Other options are passed to `run`, such as `context` and
+ * `maxTurns`.
  */
 export async function takeTurn<Context = undefined>(
   agent: Agent<Context>,
@@ -31,7 +33,7 @@ export async function takeTurn<Context = undefined>(
 ): Promise<string> {
   await new Log(space, id).beginTurn(turn, ifBusy)
   const session = new SkeinSession(space, id)
-  // It may hold functions and connections, which are not stored. So a run that goes on gets the one of this program.
+  // The context may hold functions and connections, which are not stored, so a resumed run gets this process's context.
   const context = options.context instanceof RunContext ? options.context : new RunContext(options.context)
   const steps = new Log<Step>(space, [id, turn.id], framework)
   for (;;) {
@@ -43,9 +45,9 @@ export async function takeTurn<Context = undefined>(
     }
     const state = step && (await RunState.fromStringWithContext(agent, step.state, context))
     for (const item of state?.getInterruptions() ?? []) {
-      const { name = 'tool', arguments: given = '', rawItem } = item
-      const call = 'callId' in rawItem ? rawItem.callId : given
-      const answer = await turn.ask(call, `${name}(${given})?`, ['yes', 'no'])
+      const { name = 'tool', arguments: toolArguments = '', rawItem } = item
+      const call = 'callId' in rawItem ? rawItem.callId : toolArguments
+      const answer = await turn.ask(call, `${name}(${toolArguments})?`, ['yes', 'no'])
       if (answer === 'yes') state?.approve(item)
       else state?.reject(item)
     }
@@ -54,18 +56,18 @@ export async function takeTurn<Context = undefined>(
     const added =
       typeof input === 'string' ? [{ type: 'message' as const, role: 'user' as const, content: input }] : input
     const settings = { ...options, signal: turn.signal }
-    const given = state ?? [...before, ...added]
+    const runInput = state ?? [...before, ...added]
     const result = await (onEvent === undefined
-      ? runner.run(agent, given, settings)
-      : runner.run(agent, given, { ...settings, stream: true }))
+      ? runner.run(agent, runInput, settings)
+      : runner.run(agent, runInput, { ...settings, stream: true }))
     if (result instanceof StreamedRunResult) {
       for await (const event of result) await onEvent?.(event)
       await result.completed
     }
-    const isOver = result.interruptions.length === 0
+    const isComplete = result.interruptions.length === 0
     const items = result.history.slice(earlier).map(jsonWithBytes)
     await steps.append([
-      isOver ? { answer: String(result.finalOutput), items } : { state: result.state.toString(), earlier },
+      isComplete ? { answer: String(result.finalOutput), items } : { state: result.state.toString(), earlier },
     ])
   }
 }

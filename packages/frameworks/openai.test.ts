@@ -6,7 +6,7 @@ import { prng, type Prng } from '../../src/base/prng.ts'
 import { connect } from '../client/index.ts'
 import { served } from '../../test/support/service/http/server.test-kit.ts'
 import { openNode } from '../../src/node/open/open.ts'
-import { inlineCharacters } from './large-values.ts'
+import { maxInlineCharacters } from './large-values.ts'
 import { SkeinSession } from './openai.ts'
 import { firstSeed, sized } from '../../test/support/random-runs.ts'
 
@@ -60,7 +60,7 @@ test(`answers like MemorySession, in ${calls} random calls`, async () => {
 
 test('items of any size and with bytes are kept, and clearing leaves nothing behind', async () => {
   const session = new SkeinSession(client.space('large'), 'ü/'.repeat(300))
-  const image = { type: 'input_image', image: `data:${'x'.repeat(inlineCharacters * 8)}` } as const
+  const image = { type: 'input_image', image: `data:${'x'.repeat(maxInlineCharacters * 8)}` } as const
   const file = { type: 'input_file', file: { id: 'f' }, providerData: { bytes: new Uint8Array([0, 255]) } } as const
   const items: AgentInputItem[] = [
     { type: 'message', role: 'user', content: [image, file] },

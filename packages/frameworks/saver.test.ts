@@ -7,7 +7,7 @@ import { connect, type SkeinClient } from '../client/index.ts'
 import { ClientTransaction } from '../client/transaction.ts'
 import { served } from '../../test/support/service/http/server.test-kit.ts'
 import { openNode } from '../../src/node/open/open.ts'
-import { inlineCharacters } from './large-values.ts'
+import { maxInlineCharacters } from './large-values.ts'
 import { SkeinSaver } from './saver.ts'
 
 const { afterAll, describe, expect, test, vi } = vitest
@@ -36,7 +36,7 @@ const at = (thread: string, id?: string) => ({ configurable: { thread_id: thread
 
 test('a state of several megabytes is stored, and a letter between two parts stays whole', async () => {
   const saver = saverOf()
-  const text = `${'x'.repeat(inlineCharacters - 2)}${'🧶'.repeat(inlineCharacters * 10)}`
+  const text = `${'x'.repeat(maxInlineCharacters - 2)}${'🧶'.repeat(maxInlineCharacters * 10)}`
   const checkpoint = { ...emptyCheckpoint(), id: uuid6(1), channel_values: { text, bytes: new Uint8Array([0, 255]) } }
   const put = await saver.put(at('t'), checkpoint, metadata, { text: 1, bytes: 1 })
   await saver.putWrites(
@@ -59,7 +59,7 @@ test('[M47] reading a checkpoint that lacks pieces fails, and names the one befo
   const space = client.space(`graph-${spaces}`)
   const checkpoint = { ...emptyCheckpoint(), id: uuid6(1), channel_values: { text: 'a short one' } }
   const first = await saver.put(at('t'), checkpoint, metadata, { text: 1 })
-  const later = { ...checkpoint, id: uuid6(2), channel_values: { text: 'x'.repeat(inlineCharacters) } }
+  const later = { ...checkpoint, id: uuid6(2), channel_values: { text: 'x'.repeat(maxInlineCharacters) } }
   await saver.put(first, later, metadata, { text: 2 })
   expect((await saver.getTuple(at('t')))?.checkpoint.id).toBe(later.id)
   for await (const { key } of space.entries('parts/t/')) if (!key.includes('~')) await space.delete(key).durable
@@ -285,7 +285,7 @@ test('two workers at two nodes resume one thread: both branches stay whole, and 
 
   const savers = [ada, bob].map((worker) => new SkeinSaver(worker.space('graphs')))
   const [graph, other] = savers.map(graphWith) as [Graph, Graph]
-  await graph.invoke({ notes: ['start', 'x'.repeat(inlineCharacters)] }, at('t'))
+  await graph.invoke({ notes: ['start', 'x'.repeat(maxInlineCharacters)] }, at('t'))
   await meet()
   expect(await savers[1]?.branches('t')).toHaveLength(1)
   const runs = [
@@ -293,7 +293,7 @@ test('two workers at two nodes resume one thread: both branches stay whole, and 
     other.invoke(new Command({ resume: 'blue' }), at('t')),
   ]
   const wanted = ['red', 'blue'].map((color) => ({
-    notes: ['start', 'x'.repeat(inlineCharacters), color, `${color} again`],
+    notes: ['start', 'x'.repeat(maxInlineCharacters), color, `${color} again`],
   }))
   expect(await Promise.all(runs)).toMatchObject(wanted)
   await meet()

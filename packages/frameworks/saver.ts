@@ -1,13 +1,14 @@
 /**
- * Checkpoints of LangGraph.js in a space. A checkpoint refers to the values of its own branch, so two workers that resume one thread
- * never mix their states.
+ * A LangGraph.js checkpointer that stores checkpoints in a space. A checkpoint refers only to the values of its own
+ * branch, so two workers that resume the same thread never mix their states.
  *
- * Entries, where each name is a part of a path:
- * - `checkpoints/THREAD/NAMESPACE/ID`: newest first
- * - `writes/THREAD/NAMESPACE/ID/TASK/INDEX`: the results of a task, until the next checkpoint has them
- * - `parts/THREAD/DIGEST`: pieces of long texts, see large-values.ts
+ * The entries, where each name is one path segment:
+ * - `checkpoints/THREAD/NAMESPACE/ID`: ordered newest first
+ * - `writes/THREAD/NAMESPACE/ID/TASK/INDEX`: the results of a task, pending until the next checkpoint includes them
+ * - `parts/THREAD/DIGEST`: pieces of long strings, see large-values.ts
  * - `parts/THREAD/~unused-DIGEST`: marks a piece that a later pruning may delete, see pruning.ts
- * - `parts/THREAD/~ID`: there as long as nobody deletes the thread. It begins with the checkpoint `ID`, which shares no pieces with earlier ones
+ * - `parts/THREAD/~ID`: exists until the thread is deleted. It is created with the checkpoint `ID`, which shares no
+ *   pieces with earlier ones
  */
 import {
   BaseCheckpointSaver,
@@ -36,30 +37,30 @@ import type { ClientSpace, ClientTransaction, HoldOptions, Work } from '../clien
 import {
   LongTexts,
   deleteAll,
-  isMismatch,
+  isVersionMismatch,
   missingVersion,
   keyPath,
-  piecesIn,
+  pieceDigestsOf,
   readText,
   unlessDeleted,
 } from './large-values.ts'
-import type { Check, StoredText } from './large-values.ts'
+import type { TransactionGuard, StoredText } from './large-values.ts'
 import { prune } from './pruning.ts'
 import { beginTurn, type IfBusy, type Turn } from './turn.ts'
 
 export type Config = CheckpointTuple['config']
 
-interface Place {
+interface CheckpointRef {
   readonly thread: string
   readonly namespace: string
   readonly id: string
 }
 
-export interface CheckpointRow extends Place {
+export interface CheckpointRow extends CheckpointRef {
   readonly parent?: string
-  /** The checkpoint with which the shared pieces begin. */
+  /** The first checkpoint of the chain that shares pieces with this one. */
   readonly base: string
-  /** A `State` as JSON. */
+  /** A `SavedState` as JSON. */
   readonly state: StoredText
 }
 
@@ -71,8 +72,8 @@ export interface SavedState {
 
 type ChannelValue = readonly [type: string, text: StoredText]
 
-/** The texts that the next checkpoint can refer to. */
-interface Shared {
+/** A checkpoint whose stored values its successor can refer to. */
+interface ParentCheckpoint {
   readonly key: string
   readonly row: CheckpointRow
   readonly values: SavedState['values']
@@ -92,17 +93,22 @@ type WriteText = readonly [index: number, channel: string, type: string, text: s
 /** JSON text, or the base64 text of other bytes. */
 type Serialized = readonly [type: string, text: string]
 
-/** Longer channel values are not repeated in later checkpoints, which refer to them. A guess. */
-const repeatedCharacters = 4000
-/** Threads whose last checkpoint this saver remembers. A guess. */
-const rememberedThreads = 100
-/** Checkpoints of a thread that are sent before the first of them is on the disk. A guess. */
-const checkpointsInFlight = 64
-/** Checkpoints whose results are remembered. A guess: a graph without any work is some thousand steps ahead. */
-const checkpointsAhead = 10_000
+/**
+ * Channel values longer than this are stored as pieces, which later checkpoints refer to instead of repeating them.
+ * Untuned.
+ */
+const maxInlineChannelCharacters = 4000
+/** Number of threads whose last checkpoint is cached. Untuned. */
+const maxCachedThreads = 100
+/** Number of a thread's checkpoints that may be sent before the first of them is durable. Untuned. */
+const maxCheckpointsInFlight = 64
+/**
+ * Number of checkpoints whose results are tracked. Untuned; a graph with trivial steps runs a few thousand steps ahead.
+ */
+const maxTrackedCheckpoints = 10_000
 
 interface SaverOptions {
-  /** Deletes old checkpoints. Each thread has at least so many, and usually at most twice as many. */
+  /** Enables pruning. Each thread retains at least this many checkpoints, and usually at most twice as many. */
   readonly keep?: number
   readonly serde?: SerializerProtocol
 }
@@ -112,15 +118,15 @@ export class SkeinSaver extends BaseCheckpointSaver {
   readonly #keep: number | undefined
   /** The claims of the threads that this saver holds. */
   readonly #claims = new Map<string, { readonly key: string; readonly fence: number }>()
-  /** The last checkpoint that this saver wrote, by thread and namespace, because the next one is based on it. */
-  readonly #last = new Map<string, Shared>()
-  /** Over when the checkpoints that were sent are on the disk. */
-  readonly #sent = new Map<string, Promise<unknown>>()
+  /** The last checkpoint that this saver wrote, by thread and namespace, cached because the next one is based on it. */
+  readonly #last = new Map<string, ParentCheckpoint>()
+  /** By thread and namespace: a promise that resolves when the checkpoints sent so far are durable. */
+  readonly #inFlight = new Map<string, Promise<unknown>>()
   /**
-   * Checkpoints with results, by key. The graph may be many steps ahead, so they may not be written yet. The value is false if a result can end the run,
-   * as an interrupt or an error does.
+   * The checkpoints that have task results, by key. The graph may be many steps ahead, so they may not have been
+   * written yet. The value is false if a result can end the run, as an interrupt or an error does.
    */
-  readonly #passed = new Map<string, boolean>()
+  readonly #hasSuccessor = new Map<string, boolean>()
 
   constructor(space: ClientSpace, { keep, serde }: SaverOptions = {}) {
     super(serde)
@@ -132,7 +138,7 @@ export class SkeinSaver extends BaseCheckpointSaver {
   }
 
   async getTuple(config: Config): Promise<CheckpointTuple | undefined> {
-    const { thread_id: thread, checkpoint_ns: namespace = '' } = namesIn(config)
+    const { thread_id: thread, checkpoint_ns: namespace = '' } = configurableOf(config)
     if (thread === undefined) return undefined
     const id = getCheckpointId(config)
     if (id !== '') {
@@ -140,7 +146,7 @@ export class SkeinSaver extends BaseCheckpointSaver {
       return row && this.#tuple(row, config)
     }
     const prefix = `checkpoints/${await keyPath(thread, namespace)}`
-    // The newest one may be deleted while it is read. Then the newest of the others counts.
+    // The newest checkpoint may be deleted while it is being read; then fall back to the next newest.
     for (const query of [{ prefix, limit: 1 }, { prefix }]) {
       for await (const row of this.#rows<CheckpointRow>(query)) {
         const tuple = await this.#tuple(row)
@@ -150,7 +156,10 @@ export class SkeinSaver extends BaseCheckpointSaver {
     return undefined
   }
 
-  /** LangGraph takes a missing ancestor for the beginning of the thread. This fails with `checkpoint_incomplete` if a channel needs it. */
+  /**
+   * LangGraph treats a missing ancestor as the start of the thread. This override instead fails with
+   * `checkpoint_incomplete` if a channel depends on it.
+   */
   override async getDeltaChannelHistory(options: {
     config: Config
     channels: string[]
@@ -167,7 +176,7 @@ export class SkeinSaver extends BaseCheckpointSaver {
   }
 
   async *list(config: Config, options: CheckpointListOptions = {}): AsyncGenerator<CheckpointTuple> {
-    const { thread_id: thread, checkpoint_ns: namespace, checkpoint_id: id } = namesIn(config)
+    const { thread_id: thread, checkpoint_ns: namespace, checkpoint_id: id } = configurableOf(config)
     const { before, limit = Infinity, filter = {} } = options
     const end = before && getCheckpointId(before)
     let count = 0
@@ -179,7 +188,7 @@ export class SkeinSaver extends BaseCheckpointSaver {
       const tuple = await this.#tuple(row)
       if (tuple === undefined) continue
       const metadata = tuple.metadata as Readonly<Record<string, unknown>>
-      if (!Object.entries(filter).every(([name, wanted]) => metadata[name] === wanted)) continue
+      if (!Object.entries(filter).every(([name, expected]) => metadata[name] === expected)) continue
       count++
       yield tuple
     }
@@ -191,51 +200,56 @@ export class SkeinSaver extends BaseCheckpointSaver {
     metadata: CheckpointMetadata,
     newVersions: ChannelVersions,
   ): Promise<Config> {
-    const { thread, namespace, id: parent } = placeOf(config)
-    const { turn } = namesIn(config)
-    const about = turn === undefined ? metadata : { ...metadata, turn }
-    const place = { thread, namespace, id: checkpoint.id, ...(parent !== undefined && { parent }) }
+    const { thread, namespace, id: parent } = refOf(config)
+    const { turn } = configurableOf(config)
+    const fullMetadata = turn === undefined ? metadata : { ...metadata, turn }
+    const ref = { thread, namespace, id: checkpoint.id, ...(parent !== undefined && { parent }) }
     const path = await keyPath(thread, namespace)
-    const draft = (before?: Shared) => this.#draft(place, { checkpoint, metadata: about, newVersions }, before)
-    const before = parent === undefined ? undefined : await this.#sharedBy({ thread, namespace, id: parent })
+    const draft = (before?: ParentCheckpoint) =>
+      this.#draft(ref, { checkpoint, metadata: fullMetadata, newVersions }, before)
+    const before = parent === undefined ? undefined : await this.#loadParent({ thread, namespace, id: parent })
     const { fitsOneTransaction, send } = await draft(before)
-    // If the graph has gone on, another checkpoint follows. When that one is on the disk, this one is there too.
-    const isFollowed = fitsOneTransaction && this.#passed.get(await keyOf(place)) === true
+    // If the graph has moved on, another checkpoint will follow. Its durability implies this one's, so there is no need
+    // to wait.
+    const isFollowed = fitsOneTransaction && this.#hasSuccessor.get(await keyOf(ref)) === true
     const written = send().catch(async (error: unknown) => {
-      if (!isMismatch(error)) throw error
-      // Somebody deleted the pieces that this checkpoint refers to. The next one must not refer to them.
+      if (!isVersionMismatch(error)) throw error
+      // The pieces that this checkpoint refers to were deleted concurrently. The next checkpoint must not refer to
+      // them.
       this.#last.delete(path)
       if (!isFollowed) await (await draft()).send()
     })
-    const sent = Promise.all([this.#sent.get(path), written])
-    if (isFollowed && metadata.step % checkpointsInFlight !== 0) {
-      // The next checkpoint that waits reports a failure.
+    const sent = Promise.all([this.#inFlight.get(path), written])
+    if (isFollowed && metadata.step % maxCheckpointsInFlight !== 0) {
+      // A failure is reported by the next checkpoint that waits.
       sent.catch(() => undefined)
-      remember(this.#sent, path, sent)
+      setBounded(this.#inFlight, path, sent)
     } else {
-      this.#sent.delete(path)
+      this.#inFlight.delete(path)
       await sent
     }
     if (this.#keep !== undefined && metadata.step % this.#keep === 0) {
-      await prune(this.#space, thread, this.#keep, (tx) => this.#check(tx, thread))
+      await prune(this.#space, thread, this.#keep, (tx) => this.#checkFence(tx, thread))
     }
-    return configOf(place)
+    return configOf(ref)
   }
 
-  /** Values that have not changed since the checkpoint `before` are not stored again. */
+  /**
+   * Prepares the write of a checkpoint. Values that are unchanged since the checkpoint `before` are not stored again.
+   */
   async #draft(
-    place: Omit<CheckpointRow, 'base' | 'state'>,
-    { checkpoint, metadata, newVersions }: Changed,
-    before?: Shared,
+    ref: Omit<CheckpointRow, 'base' | 'state'>,
+    { checkpoint, metadata, newVersions }: CheckpointUpdate,
+    before?: ParentCheckpoint,
   ): Promise<{ readonly fitsOneTransaction: boolean; readonly send: () => Promise<void> }> {
-    const { thread, namespace, id, parent } = place
+    const { thread, namespace, id, parent } = ref
     const { channel_values: current, ...rest } = copyCheckpoint(checkpoint)
     const { row: { base } = { base: id }, values: earlier = [] } = before ?? {}
     const parts = `parts/${await keyPath(thread)}`
     const texts = new LongTexts(
       this.#space,
       parts,
-      earlier.flatMap(([, [, text]]) => piecesIn(text)),
+      earlier.flatMap(([, [, text]]) => pieceDigestsOf(text)),
     )
     const unchanged = new Map(earlier.filter(([channel]) => !Object.hasOwn(newVersions, channel)))
     const values: [string, ChannelValue][] = []
@@ -244,7 +258,7 @@ export class SkeinSaver extends BaseCheckpointSaver {
       if (stored !== undefined) values.push([channel, stored])
       else if (Object.hasOwn(newVersions, channel) || (parent !== undefined && before === undefined)) {
         const [type, text] = await this.#serialize(value)
-        values.push([channel, [type, await texts.add(text, repeatedCharacters)]])
+        values.push([channel, [type, await texts.add(text, maxInlineChannelCharacters)]])
       }
     }
     const state: SavedState = {
@@ -252,29 +266,32 @@ export class SkeinSaver extends BaseCheckpointSaver {
       metadata: await this.#serialize(metadata),
       values,
     }
-    const row: CheckpointRow = { ...place, base, state: await texts.add(JSON.stringify(state)) }
-    const key = await keyOf(place)
+    const row: CheckpointRow = { ...ref, base, state: await texts.add(JSON.stringify(state)) }
+    const key = await keyOf(ref)
     const mark = `${parts}~${encodeURIComponent(base)}`
     let isMarked = before !== undefined
-    const check: Check = (tx) => {
-      this.#check(tx, thread)
+    const check: TransactionGuard = (tx) => {
+      this.#checkFence(tx, thread)
       tx.list(mark).insert(0, ...(isMarked ? [] : [id]))
       if (isMarked) tx.expect(mark, '*')
       isMarked = true
       if (before === undefined) return
-      // Another host may have pruned the thread. If not, this writes nothing.
+      // Fail if another host has pruned the parent checkpoint. Otherwise this write is a no-op.
       tx.register<CheckpointRow>(before.key).set(before.row)
       tx.expect(before.key, '*')
     }
-    remember(this.#last, await keyPath(thread, namespace), { key, row, values })
+    setBounded(this.#last, await keyPath(thread, namespace), { key, row, values })
     const { fitsOneTransaction } = texts
     return { fitsOneTransaction, send: () => texts.write((tx) => tx.register<CheckpointRow>(key).set(row), check) }
   }
 
-  /** Ordinary writes of a task are kept as they were written first. Special ones, such as an interrupt, are replaced. */
+  /**
+   * Stores a task's writes. For ordinary writes the first version wins; special ones, such as an interrupt, are
+   * replaced.
+   */
   async putWrites(config: Config, writes: PendingWrite[], task: string, path: string = ''): Promise<void> {
-    const { thread, namespace, id } = placeOf(config)
-    if (id === undefined) throw missing('checkpoint_id')
+    const { thread, namespace, id } = refOf(config)
+    if (id === undefined) throw missingSetting('checkpoint_id')
     const prefix = `writes/${await keyPath(thread, namespace, id, task)}`
     const serialized = writes.map(async ([channel, value], position): Promise<WriteText> => {
       const index = Object.hasOwn(WRITES_IDX_MAP, channel) ? (WRITES_IDX_MAP[channel] as number) : position
@@ -282,10 +299,10 @@ export class SkeinSaver extends BaseCheckpointSaver {
     })
     const all = await Promise.all(serialized)
     const checkpoint = await keyOf({ thread, namespace, id })
-    const areOrdinary = all.every(([index]) => index >= 0) && this.#passed.get(checkpoint) !== false
-    remember(this.#passed, checkpoint, areOrdinary, checkpointsAhead)
+    const areOrdinary = all.every(([index]) => index >= 0) && this.#hasSuccessor.get(checkpoint) !== false
+    setBounded(this.#hasSuccessor, checkpoint, areOrdinary, maxTrackedCheckpoints)
     for (let end = 0; ;) {
-      // All ordinary writes are one entry, so that a reader never sees half of them.
+      // All ordinary writes share one entry, so that a reader never sees only some of them.
       const fresh = all.filter(([index]) => index < 0 || index >= end)
       const texts = new LongTexts(this.#space, `parts/${await keyPath(thread)}`)
       const rows: [first: number, row: WritesRow][] = []
@@ -302,10 +319,10 @@ export class SkeinSaver extends BaseCheckpointSaver {
               if (first >= 0) tx.expect(prefix + first, missingVersion)
             }
           },
-          (tx) => this.#check(tx, thread),
+          (tx) => this.#checkFence(tx, thread),
         )
       } catch (error) {
-        if (!isMismatch(error)) throw error
+        if (!isVersionMismatch(error)) throw error
       }
       for await (const row of this.#rows<WritesRow>({ prefix })) end = Math.max(end, row.end)
     }
@@ -314,13 +331,13 @@ export class SkeinSaver extends BaseCheckpointSaver {
   async deleteThread(thread: string): Promise<void> {
     const path = await keyPath(thread)
     for (const kind of ['checkpoints', 'writes', 'parts']) {
-      await deleteAll(this.#space, `${kind}/${path}`, (tx) => this.#check(tx, thread))
+      await deleteAll(this.#space, `${kind}/${path}`, (tx) => this.#checkFence(tx, thread))
     }
   }
 
   /**
-   * The last checkpoint of each branch of a thread, newest first. More than one means that the thread was forked: on purpose, or by workers
-   * that resumed it at the same time. Each can be resumed.
+   * Returns the last checkpoint of each branch of a thread, newest first. More than one means that the thread was
+   * forked, deliberately or by workers that resumed it concurrently. Each branch can be resumed.
    */
   async branches(thread: string, namespace: string = ''): Promise<Config[]> {
     const prefix = `checkpoints/${await keyPath(thread, namespace)}`
@@ -335,8 +352,9 @@ export class SkeinSaver extends BaseCheckpointSaver {
   }
 
   /**
-   * Runs the work while this agent holds the thread. Others that call `hold` for the same thread fail with `claim_held` meanwhile. If
-   * the hold is lost, `signal` aborts, and this saver refuses further writes of the work with `stale_fence`.
+   * Runs `work` while this agent holds the thread's claim. Other callers of `hold` for the same thread fail with
+   * `claim_held` meanwhile. If the claim is lost, `signal` aborts, and this saver rejects further writes by `work` with
+   * `stale_fence`.
    */
   async hold<T>(thread: string, work: Work<T>, options?: HoldOptions): Promise<T> {
     const key = `claims/${await keyPath(thread)}`
@@ -351,7 +369,7 @@ export class SkeinSaver extends BaseCheckpointSaver {
     }, options)
   }
 
-  #check(tx: ClientTransaction, thread: string): void {
+  #checkFence(tx: ClientTransaction, thread: string): void {
     const claim = this.#claims.get(thread)
     if (claim !== undefined) tx.claim(claim.key).check(claim.fence)
   }
@@ -360,24 +378,27 @@ export class SkeinSaver extends BaseCheckpointSaver {
     for await (const { value } of this.#space.entries(query)) yield value as unknown as Row
   }
 
-  async #row(place: Place): Promise<CheckpointRow | undefined> {
-    return (await this.#space.register<CheckpointRow>(await keyOf(place)).get()).value
+  async #row(ref: CheckpointRef): Promise<CheckpointRow | undefined> {
+    return (await this.#space.register<CheckpointRow>(await keyOf(ref)).get()).value
   }
 
   async #state({ thread, state }: CheckpointRow): Promise<SavedState> {
     return JSON.parse(await this.#load(thread, state)) as SavedState
   }
 
-  /** Undefined if the checkpoint was deleted while it was read. Fails with `checkpoint_incomplete` if it exists without all its pieces. */
+  /**
+   * Loads a checkpoint. Returns undefined if it was deleted while being read, and fails with `checkpoint_incomplete` if
+   * it exists but lacks pieces.
+   */
   async #tuple(row: CheckpointRow, config?: Config): Promise<CheckpointTuple | undefined> {
-    const tuple = await unlessDeleted(this.#wholeTuple(row, config))
+    const tuple = await unlessDeleted(this.#loadTuple(row, config))
     if (tuple !== undefined || (await this.#row(row)) === undefined) return tuple
     const { thread, namespace, id, parent } = row
-    const what = `checkpoint ${id} of thread ${thread} refers to pieces that were deleted`
-    throw new SkeinError('checkpoint_incomplete', what, { thread, namespace, id, ...(parent && { parent }) })
+    const message = `checkpoint ${id} of thread ${thread} refers to pieces that were deleted`
+    throw new SkeinError('checkpoint_incomplete', message, { thread, namespace, id, ...(parent && { parent }) })
   }
 
-  async #wholeTuple(row: CheckpointRow, config: Config = configOf(row)): Promise<CheckpointTuple> {
+  async #loadTuple(row: CheckpointRow, config: Config = configOf(row)): Promise<CheckpointTuple> {
     const { thread, namespace, parent } = row
     const [state, writes] = await Promise.all([this.#state(row), this.#writes(row)])
     const checkpoint = (await this.#deserialize(state.checkpoint)) as Checkpoint
@@ -388,12 +409,12 @@ export class SkeinSaver extends BaseCheckpointSaver {
     checkpoint.channel_values = Object.fromEntries(await Promise.all(values))
     const pendingWrites = writes.map(({ write }) => write)
     if (parent === undefined) return { config, checkpoint, metadata, pendingWrites }
-    if (checkpoint.v < 4) await this.#addSent(checkpoint, { thread, namespace, id: parent })
+    if (checkpoint.v < 4) await this.#migratePendingSends(checkpoint, { thread, namespace, id: parent })
     return { config, checkpoint, metadata, pendingWrites, parentConfig: configOf({ thread, namespace, id: parent }) }
   }
 
-  /** Before version 4 of the format, the tasks that a step sent were kept with the writes of its parent. */
-  async #addSent(checkpoint: Checkpoint, parent: Place): Promise<void> {
+  /** Before version 4 of the format, the tasks that a step sent were stored with the writes of its parent. */
+  async #migratePendingSends(checkpoint: Checkpoint, parent: CheckpointRef): Promise<void> {
     const writes = await this.#writes(parent)
     const versions = Object.values(checkpoint.channel_versions)
     checkpoint.channel_values[TASKS] = writes.flatMap(({ write: [, channel, value] }) =>
@@ -403,8 +424,8 @@ export class SkeinSaver extends BaseCheckpointSaver {
       versions.length > 0 ? maxChannelVersion(...versions) : this.getNextVersion(undefined)
   }
 
-  /** In the order in which the graph applies them. */
-  async #writes({ thread, namespace, id }: Place) {
+  /** Returns a checkpoint's pending writes, in the order in which the graph applies them. */
+  async #writes({ thread, namespace, id }: CheckpointRef) {
     const all: { readonly order: ReturnType<typeof writesSortKey>; readonly write: CheckpointPendingWrite }[] = []
     const prefix = `writes/${await keyPath(thread, namespace, id)}`
     for await (const { task, path, writes } of this.#rows<WritesRow>({ prefix })) {
@@ -415,12 +436,12 @@ export class SkeinSaver extends BaseCheckpointSaver {
     return all.sort((a, b) => compareWritesSortKeys(a.order, b.order))
   }
 
-  async #sharedBy(place: Place): Promise<Shared | undefined> {
-    const last = this.#last.get(await keyPath(place.thread, place.namespace))
-    if (last?.row.id === place.id) return last
-    const row = await this.#row(place)
+  async #loadParent(ref: CheckpointRef): Promise<ParentCheckpoint | undefined> {
+    const last = this.#last.get(await keyPath(ref.thread, ref.namespace))
+    if (last?.row.id === ref.id) return last
+    const row = await this.#row(ref)
     const state = row && (await unlessDeleted(this.#state(row)))
-    return row && state && { key: await keyOf(place), row, values: state.values }
+    return row && state && { key: await keyOf(ref), row, values: state.values }
   }
 
   async #load(thread: string, text: StoredText): Promise<string> {
@@ -437,61 +458,64 @@ export class SkeinSaver extends BaseCheckpointSaver {
   }
 }
 
-/** What LangGraph says about a new checkpoint. */
-interface Changed {
+/** The arguments with which LangGraph describes a new checkpoint. */
+interface CheckpointUpdate {
   readonly checkpoint: Checkpoint
   readonly metadata: CheckpointMetadata
   readonly newVersions: ChannelVersions
 }
 
-interface Names {
+interface Configurable {
   readonly thread_id?: string
   readonly checkpoint_ns?: string
   readonly checkpoint_id?: string
-  /** Of `takeTurn`, which finds it in the metadata of the last checkpoint. */
+  /** Set by `takeTurn`, which reads it back from the metadata of the last checkpoint. */
   readonly turn?: string
 }
 
-function namesIn({ configurable = {} }: Config): Names {
+function configurableOf({ configurable = {} }: Config): Configurable {
   return configurable
 }
 
-function placeOf(config: Config): Omit<Place, 'id'> & { readonly id: string | undefined } {
-  const { thread_id: thread, checkpoint_ns: namespace = '', checkpoint_id: id } = namesIn(config)
-  if (thread === undefined) throw missing('thread_id')
+function refOf(config: Config): Omit<CheckpointRef, 'id'> & { readonly id: string | undefined } {
+  const { thread_id: thread, checkpoint_ns: namespace = '', checkpoint_id: id } = configurableOf(config)
+  if (thread === undefined) throw missingSetting('thread_id')
   return { thread, namespace, id }
 }
 
-/** Fails if one of the channels is rebuilt from the parent of `child`, which is gone. A channel without a counter began after it. */
+/**
+ * Throws if one of the channels is rebuilt from the checkpoint's parent, which has been deleted. A channel without a
+ * counter began after that parent.
+ */
 function checkNotRebuilt({ config, metadata }: CheckpointTuple, channels: ReadonlySet<string>): void {
   const channel = Object.keys(metadata?.counters_since_delta_snapshot ?? {}).find((name) => channels.has(name))
   if (channel === undefined) return
-  const { thread, namespace, id } = placeOf(config)
-  const what = `channel ${channel} of thread ${thread} is rebuilt from checkpoints before ${id}, which were deleted`
-  throw new SkeinError('checkpoint_incomplete', what, { thread, namespace, id, channel })
+  const { thread, namespace, id } = refOf(config)
+  const message = `channel ${channel} of thread ${thread} is rebuilt from checkpoints before ${id}, which were deleted`
+  throw new SkeinError('checkpoint_incomplete', message, { thread, namespace, id, channel })
 }
 
-function missing(name: string): SkeinError {
+function missingSetting(name: string): SkeinError {
   return new SkeinError('invalid_argument', `the checkpointer needs a ${name}: { configurable: { ${name}: '...' } }`)
 }
 
-/** Keeps the newest members. */
-function remember<Item>(items: Map<string, Item>, key: string, item: Item, most: number = rememberedThreads): void {
+/** Inserts into a bounded map, evicting the least recently set key. */
+function setBounded<Item>(items: Map<string, Item>, key: string, item: Item, maxSize: number = maxCachedThreads): void {
   items.delete(key)
   items.set(key, item)
   const [oldest = ''] = items.keys()
-  if (items.size > most) items.delete(oldest)
+  if (items.size > maxSize) items.delete(oldest)
 }
 
-function configOf({ thread, namespace, id }: Place): Config {
+function configOf({ thread, namespace, id }: CheckpointRef): Config {
   return { configurable: { thread_id: thread, checkpoint_ns: namespace, checkpoint_id: id } }
 }
 
 /**
- * LangGraph names checkpoints by UUIDs of version 6, which begin with the time. Each digit is replaced by 15 minus that digit, because entries are
- * listed in ascending order, and the newest checkpoint must come first.
+ * LangGraph's checkpoint ids are version 6 UUIDs, which begin with a timestamp. Entries are listed in ascending order
+ * and the newest must come first, so each hex digit is complemented.
  */
-async function keyOf({ thread, namespace, id }: Place): Promise<string> {
+async function keyOf({ thread, namespace, id }: CheckpointRef): Promise<string> {
   const inverse = id.replace(/[0-9a-f]/g, (digit) => (15 - Number.parseInt(digit, 16)).toString(16))
   return `checkpoints/${await keyPath(thread, namespace)}${encodeURIComponent(inverse)}`
 }

@@ -1,6 +1,6 @@
 /**
- * The store of LangGraph.js in the memory that all agents share. An item is a value that was set under a key, and its namespace is the subject. So MCP, Python and
- * all others see the same items, and a search here also finds their facts.
+ * A LangGraph.js store backed by the agents' shared memory. An item is a keyed memory, and its namespace is the
+ * subject. MCP, Python and all other clients therefore see the same items, and a search here also finds their facts.
  */
 import { BaseStore, validateNamespace } from '@langchain/langgraph-checkpoint'
 import type {
@@ -16,22 +16,22 @@ import type {
 } from '@langchain/langgraph-checkpoint'
 import type { ClientMemory, ClientSpace, ShownMemory } from '../client/index.ts'
 import { entryOf } from '../memory/layout.ts'
-import { labelsOf, nameOf } from '../memory/names.ts'
+import { subjectLabels, subjectName } from '../memory/names.ts'
 
-/** The most results that a node returns for one search. The filter is applied to them. */
-const mostFound = 1_000
+/** Maximum number of results that a node returns for one search. The filter is applied to these. */
+const maxSearchResults = 1_000
 
-type Match = (value: unknown, wanted: unknown) => boolean
+type Match = (value: unknown, operand: unknown) => boolean
 
-const matches: Readonly<Record<string, Match>> = {
-  $eq: (value, wanted) => value === wanted,
-  $ne: (value, wanted) => value !== wanted,
-  $gt: (value, wanted) => Number(value) > Number(wanted),
-  $gte: (value, wanted) => Number(value) >= Number(wanted),
-  $lt: (value, wanted) => Number(value) < Number(wanted),
-  $lte: (value, wanted) => Number(value) <= Number(wanted),
-  $in: (value, wanted) => Array.isArray(wanted) && wanted.includes(value),
-  $nin: (value, wanted) => !Array.isArray(wanted) || !wanted.includes(value),
+const filterOperators: Readonly<Record<string, Match>> = {
+  $eq: (value, operand) => value === operand,
+  $ne: (value, operand) => value !== operand,
+  $gt: (value, operand) => Number(value) > Number(operand),
+  $gte: (value, operand) => Number(value) >= Number(operand),
+  $lt: (value, operand) => Number(value) < Number(operand),
+  $lte: (value, operand) => Number(value) <= Number(operand),
+  $in: (value, operand) => Array.isArray(operand) && operand.includes(value),
+  $nin: (value, operand) => !Array.isArray(operand) || !operand.includes(value),
 }
 
 export class SkeinStore extends BaseStore {
@@ -42,7 +42,7 @@ export class SkeinStore extends BaseStore {
     this.#memory = space.memory
   }
 
-  /** Reads see the state before the batch. Its writes are applied as a whole, and the last one of an item counts. */
+  /** Reads see the state before the batch. Its writes are applied atomically, and the last write to an item wins. */
   async batch<Operations extends Operation[]>(operations: Operations): Promise<OperationResults<Operations>> {
     const results = await Promise.all(operations.map((operation) => this.#read(operation)))
     await this.#write(operations.filter((operation) => 'value' in operation))
@@ -56,74 +56,81 @@ export class SkeinStore extends BaseStore {
   }
 
   async #get({ namespace, key }: GetOperation): Promise<Item | null> {
-    check(namespace)
-    for await (const memory of this.#memory.list({ about: nameOf(namespace), isExact: true, key }))
+    checkNamespace(namespace)
+    for await (const memory of this.#memory.list({ about: subjectName(namespace), isExact: true, key }))
       return itemOf(memory)
     return null
   }
 
   async #search({ namespacePrefix, filter, limit = 10, offset = 0, query }: SearchOperation): Promise<SearchItem[]> {
-    check(namespacePrefix, { allowEmpty: true })
-    const about = namespacePrefix.length === 0 ? {} : { about: nameOf(namespacePrefix) }
+    checkNamespace(namespacePrefix, { allowEmpty: true })
+    const about = namespacePrefix.length === 0 ? {} : { about: subjectName(namespacePrefix) }
     const all =
-      query === undefined ? this.#memory.list(about) : await this.#memory.search(query, { ...about, limit: mostFound })
-    const found: SearchItem[] = []
+      query === undefined
+        ? this.#memory.list(about)
+        : await this.#memory.search(query, { ...about, limit: maxSearchResults })
+    const items: SearchItem[] = []
     for await (const memory of all) {
-      if (found.length >= offset + limit) break
-      if (fits(memory.value, filter)) found.push(itemOf(memory))
+      if (items.length >= offset + limit) break
+      if (matchesFilter(memory.value, filter)) items.push(itemOf(memory))
     }
-    return found.slice(offset)
+    return items.slice(offset)
   }
 
   async #namespaces({ matchConditions, maxDepth, limit, offset }: ListNamespacesOperation): Promise<string[][]> {
-    const found = new Map<string, string[]>()
+    const namespaces = new Map<string, string[]>()
     for await (const { about } of this.#memory.list()) {
-      const namespace = labelsOf(about)
-      if (matchConditions?.every((condition) => isAt(namespace, condition)) === false) continue
+      const namespace = subjectLabels(about)
+      if (matchConditions?.every((condition) => matchesCondition(namespace, condition)) === false) continue
       const part = namespace.slice(0, maxDepth)
-      found.set(JSON.stringify(part), part)
+      namespaces.set(JSON.stringify(part), part)
     }
-    return [...found.values()].slice(offset, offset + limit)
+    return [...namespaces.values()].slice(offset, offset + limit)
   }
 
   async #write(puts: readonly PutOperation[]): Promise<void> {
     const last = new Map<string, PutOperation>()
     for (const put of puts) {
-      check(put.namespace)
-      last.set(entryOf(nameOf(put.namespace), put.key), put)
+      checkNamespace(put.namespace)
+      last.set(entryOf(subjectName(put.namespace), put.key), put)
     }
     if (last.size === 0) return
     const memories = [...last.values()].flatMap(({ namespace, key, value }) => {
       return value === null
         ? []
-        : [{ about: nameOf(namespace), key, value: JSON.parse(JSON.stringify(value)) as Item['value'] }]
+        : [{ about: subjectName(namespace), key, value: JSON.parse(JSON.stringify(value)) as Item['value'] }]
     })
     const remove = [...last].flatMap(([id, { value }]) => (value === null ? [id] : []))
     await this.#memory.change({ memories, remove })
   }
 }
 
-/** `put` refuses the root `langgraph`, but LangGraph itself writes there with `batch`. */
-function check(namespace: string[], options: { readonly allowEmpty?: true } = {}): void {
+/** Validates a namespace. `put` rejects the root `langgraph`, but LangGraph itself writes there through `batch`. */
+function checkNamespace(namespace: string[], options: { readonly allowEmpty?: true } = {}): void {
   validateNamespace(namespace, { ...options, allowReservedRoot: true })
 }
 
-function fits(value: Readonly<Record<string, unknown>>, filter: Readonly<Record<string, unknown>> = {}): boolean {
-  return Object.entries(filter).every(([field, wanted]) => {
+function matchesFilter(
+  value: Readonly<Record<string, unknown>>,
+  filter: Readonly<Record<string, unknown>> = {},
+): boolean {
+  return Object.entries(filter).every(([field, expected]) => {
     const isPlain =
-      typeof wanted !== 'object' || wanted === null || Object.keys(wanted).some((name) => !Object.hasOwn(matches, name))
-    if (isPlain) return value[field] === wanted
-    return Object.entries(wanted).every(([name, operand]) => (matches[name] as Match)(value[field], operand))
+      typeof expected !== 'object' ||
+      expected === null ||
+      Object.keys(expected).some((name) => !Object.hasOwn(filterOperators, name))
+    if (isPlain) return value[field] === expected
+    return Object.entries(expected).every(([name, operand]) => (filterOperators[name] as Match)(value[field], operand))
   })
 }
 
-function isAt(namespace: readonly string[], { matchType, path }: MatchCondition): boolean {
+function matchesCondition(namespace: readonly string[], { matchType, path }: MatchCondition): boolean {
   const from = matchType === 'prefix' ? 0 : Math.max(0, namespace.length - path.length)
   const part = namespace.slice(from, from + path.length)
-  return part.length === path.length && path.every((label, at) => label === '*' || label === part[at])
+  return part.length === path.length && path.every((label, index) => label === '*' || label === part[index])
 }
 
 function itemOf({ about, key, value, createdAt, at, score }: ShownMemory & { readonly score?: number }): SearchItem {
-  const item = { namespace: labelsOf(about), key, value, createdAt: new Date(createdAt), updatedAt: new Date(at) }
+  const item = { namespace: subjectLabels(about), key, value, createdAt: new Date(createdAt), updatedAt: new Date(at) }
   return { ...item, ...(score !== undefined && { score }) }
 }

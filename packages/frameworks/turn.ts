@@ -1,29 +1,37 @@
-/** What turns of all agent frameworks have in common. */
+/** The handling of turns that is common to all agent frameworks. */
 import type { ClientSpace } from '../client/index.ts'
 import { NotDone } from '../world/effect.ts'
 import { missingVersion } from './large-values.ts'
 
-/** A turn of an agent is a task, so another host continues it if its worker dies. */
+/** A turn of an agent runs as a task, so another host resumes it if its worker dies. */
 export interface Turn {
-  /** Names the turn. */
+  /** Identifies the turn. */
   readonly id: string
   readonly signal: AbortSignal
-  /** Asks a person. Until there is an answer, the task holds no worker. Then it runs again from the top. */
+  /**
+   * Escalates a question to a human. The task releases its worker until there is a decision, and then reruns from the
+   * start.
+   */
   ask(name: string, question: string, options?: readonly string[]): Promise<string>
-  /** Puts the task back for a time, or until another one is over. */
+  /** Requeues the task for a delay, or until another task has finished. */
   later(ms: number, behind?: string): Promise<void>
 }
 
-/** While another turn of the conversation is not over, this one waits for it, is dropped, or drops it. */
+/**
+ * What a turn does while another turn of the same conversation is unfinished: wait for it, be cancelled, or cancel it.
+ */
 export type IfBusy = 'wait' | 'refuse' | 'interrupt' | undefined
 
 export interface TurnOptions {
   readonly ifBusy?: IfBusy
-  /** Gets each event of the run, as the framework streams it. */
+  /** Receives each event of the run, as the framework streams it. */
   readonly onEvent?: (event: unknown) => unknown
 }
 
-/** Gives a conversation to a turn until it is over, also while it waits for a person. If the turn has to wait, this never resolves. */
+/**
+ * Locks a conversation for a turn until the turn finishes, including while it awaits a human decision. If the turn must
+ * wait, it is requeued and the returned promise never resolves.
+ */
 export async function beginTurn(space: ClientSpace, turn: Turn, key: string, ifBusy: IfBusy = 'wait'): Promise<void> {
   const { value: holder, exists, version } = await space.register<string>(key).get()
   if (holder === turn.id) return
@@ -32,12 +40,13 @@ export async function beginTurn(space: ClientSpace, turn: Turn, key: string, ifB
     if (ifBusy === 'refuse') throw new NotDone(`${holder} of this conversation is not over`, { forGood: true })
     if (ifBusy === 'interrupt') await space.tasks.answer(holder, 'drop', `${turn.id} interrupts it`)
     if (ifBusy === 'wait' || state === 'running') {
-      // The worker of a dropped turn hears of it when it renews the usual lease, every ten seconds.
+      // The worker of a cancelled turn finds out at its next heartbeat, which with the default lease is every ten
+      // seconds.
       await (ifBusy === 'wait' ? turn.later(0, holder) : turn.later(10_000))
       return new Promise(() => undefined)
     }
   }
-  // Of two turns that begin at the same moment, one fails here, and is tried again.
+  // If two turns begin concurrently, one fails this check and is retried.
   await space.transact((tx) => {
     tx.register<string>(key).set(turn.id)
     tx.expect(key, exists ? version : missingVersion)

@@ -1,7 +1,7 @@
-/** Tells what is wrong, and what happened in the last hours. */
-import { eventsOf, plain } from './tonight.ts'
+/** The command that reports current problems and the events of the last few hours. */
+import { eventsOf, sentenceText } from './tonight.ts'
 import type { Health } from './health.ts'
-import { wholeNumber, type Command } from '../cli/command.ts'
+import { parseIntegerArgument, type Command } from '../cli/command.ts'
 
 const hourMs = 3_600_000
 
@@ -13,7 +13,7 @@ export const tonightCommand: Command = {
   examples: ['skein tonight', 'skein tonight --hours 12 --json'],
   async run(call) {
     const to = Date.now()
-    const from = to - hourMs * wholeNumber(call.text('hours') ?? '6', 'HOURS')
+    const from = to - hourMs * parseIntegerArgument(call.text('hours') ?? '6', 'HOURS')
     const client = call.client()
     const [health, { facts, from: begin }] = await Promise.all([
       client.call('health'),
@@ -21,31 +21,31 @@ export const tonightCommand: Command = {
     ])
     const events = eventsOf(facts).filter(({ at }) => at >= begin)
     const lines = [
-      ...troubleLines(health),
+      ...formatProblems(health),
       ...(events.length > 0 ? [''] : []),
-      ...events.map(({ at, says }) => `${clock(at)}  ${plain(says)}.`),
+      ...events.map(({ at, says }) => `${clock(at)}  ${sentenceText(says)}.`),
     ]
-    return { data: { ...health, events: facts }, text: lines.join('\n'), yes: isWell(health) }
+    return { data: { ...health, events: facts }, text: lines.join('\n'), yes: needsNoOperator(health) }
   },
 }
 
-export const isWell = ({ troubles }: Health): boolean => troubles.every(({ mends }) => mends)
+export const needsNoOperator = ({ troubles }: Health): boolean => troubles.every(({ mends }) => mends)
 
-/** The whole in one sentence, and then each trouble with its cause and what to do. */
-function troubleLines({ says, more, troubles }: Health): readonly string[] {
-  const lines = troubles.flatMap((one) => {
-    const since = one.since === undefined ? '' : `, since ${clock(one.since)}`
+/** Formats a one-sentence summary, followed by each problem with its cause and remedy. */
+function formatProblems({ says, more, troubles }: Health): readonly string[] {
+  const lines = troubles.flatMap((problem) => {
+    const since = problem.since === undefined ? '' : `, since ${clock(problem.since)}`
     const ends =
-      one.endsAt === undefined
+      problem.endsAt === undefined
         ? ''
-        : one.mends
-          ? ` It mends itself at ${clock(one.endsAt)}.`
-          : ` Due at ${clock(one.endsAt)}.`
-    return ['', `${one.says}${since}.`, `  ${one.more}`, `  ${one.does}${ends}`]
+        : problem.mends
+          ? ` It mends itself at ${clock(problem.endsAt)}.`
+          : ` Due at ${clock(problem.endsAt)}.`
+    return ['', `${problem.says}${since}.`, `  ${problem.more}`, `  ${problem.does}${ends}`]
   })
   return [`${says}.${more === '' ? '' : ` ${more}`}`, ...lines]
 }
 
-const times = new Intl.DateTimeFormat(undefined, { hour: '2-digit', minute: '2-digit', hourCycle: 'h23' })
+const clockFormat = new Intl.DateTimeFormat(undefined, { hour: '2-digit', minute: '2-digit', hourCycle: 'h23' })
 
-export const clock = (ms: number): string => times.format(new Date(ms))
+export const clock = (ms: number): string => clockFormat.format(new Date(ms))

@@ -1,11 +1,11 @@
-/** Examines a data directory while no node runs, and makes repairs that lose nothing. */
+/** Checks a data directory while its node is stopped, and makes only repairs that lose no data. */
 import { countText } from '../../src/base/readable.ts'
-import type { Answer, Call, Cell, Command, Tone } from '../cli/command.ts'
-import { OutOfReach, UsageError, dirOption } from '../cli/command.ts'
+import type { CommandResult, Call, Cell, Command, Tone } from '../cli/command.ts'
+import { UnreachableError, UsageError, dirOption } from '../cli/command.ts'
 import { readTextFile } from '../cli/files.ts'
 import { programName } from '../cli/program.ts'
 import { openingLines, sizeText } from '../cli/screen.ts'
-import { crowdedLine } from '../cli/commands/fleet.ts'
+import { originLimitWarning } from '../cli/commands/fleet.ts'
 import { dirOf } from '../cli/reach-node.ts'
 
 interface Finding {
@@ -22,7 +22,7 @@ const tones: Readonly<Record<Finding['verdict'], Tone>> = {
   unknown: 'doubtful',
 }
 
-const damage: ReadonlySet<string> = new Set(['store_damaged', 'identity_damaged'])
+const corruptionCodes: ReadonlySet<string> = new Set(['store_damaged', 'identity_damaged'])
 
 export const doctorCommand: Command = {
   name: 'doctor',
@@ -45,10 +45,10 @@ export const doctorCommand: Command = {
   run: (call) => (call.text('bucket') === undefined ? examine(call) : examineBucket(call)),
 }
 
-async function examineBucket(call: Call): Promise<Answer> {
+async function examineBucket(call: Call): Promise<CommandResult> {
   const [
     { SkeinError },
-    { examineBucket: examined },
+    { examineBucket: checkBucket },
     { placeOfBucket, storageAt },
     { resolveConfig },
     { parseFleetKeys },
@@ -59,33 +59,33 @@ async function examineBucket(call: Call): Promise<Answer> {
     import('../cli/config.ts'),
     import('../../src/node/security/fleet-key.ts'),
   ])
-  let place
+  let location
   try {
-    place = placeOfBucket(call.text('bucket') ?? '')
+    location = placeOfBucket(call.text('bucket') ?? '')
   } catch (error) {
     throw new UsageError(`--bucket: ${(error as Error).message}`)
   }
-  if (place.remote !== undefined) {
+  if (location.remote !== undefined) {
     const { examineRemote } = await import('../../src/transport/storage/remote-check.ts')
-    return answerOf({ bucket: place.name }, await examineRemote(process.cwd(), place.remote))
+    return formatFindings({ bucket: location.name }, await examineRemote(process.cwd(), location.remote))
   }
   const { environment } = call
-  const missing = (what: string): Error => new SkeinError('bucket_refused', what)
-  const storage = storageAt(place, { environment, keysIn: () => environment, missing })
+  const missing = (message: string): Error => new SkeinError('bucket_refused', message)
+  const storage = storageAt(location, { environment, keysIn: () => environment, missing })
   const { config, mistakes } = resolveConfig({
     environment,
     readKeyFile: (file) => ({ text: readTextFile(file), isPrivate: true }),
   })
-  const [mistake] = mistakes
-  if (mistake !== undefined) throw new UsageError(mistake.what)
+  const [problem] = mistakes
+  if (problem !== undefined) throw new UsageError(problem.what)
   const { fleetKey, oldFleetKeys } = config
   const fleetKeys = parseFleetKeys(fleetKey === undefined ? [] : [fleetKey, ...oldFleetKeys])
-  return answerOf({ bucket: place.name }, await examined({ name: place.name, storage, fleetKeys }))
+  return formatFindings({ bucket: location.name }, await checkBucket({ name: location.name, storage, fleetKeys }))
 }
 
-async function examine(call: Call): Promise<Answer> {
+async function examine(call: Call): Promise<CommandResult> {
   const dir = dirOf(call)
-  // Loaded on demand, since these bring the whole node along.
+  // Loaded on demand, since these import the whole node.
   const [
     { rmSync },
     { SkeinError },
@@ -103,13 +103,13 @@ async function examine(call: Call): Promise<Answer> {
     import('../../src/node/storage/data-dir.ts'),
     import('../../src/replica/system-keys.ts'),
   ])
-  // Opening an empty directory would create a node there, perhaps where a disk is not mounted. Other problems show when the
-  // directory is opened.
-  const there = await inspectDirectory(dir).catch(() => undefined)
-  if (there === 'new')
-    throw new OutOfReach('store_foreign', `there is no data in ${dir}`, 'Name the data directory with --dir.')
+  // Opening an empty directory would create a node in it, perhaps on an unmounted volume. Other problems surface when
+  // the directory is opened.
+  const dirState = await inspectDirectory(dir).catch(() => undefined)
+  if (dirState === 'new')
+    throw new UnreachableError('store_foreign', `there is no data in ${dir}`, 'Name the data directory with --dir.')
   const findings: Finding[] = []
-  const found = (what: string, verdict: Finding['verdict'], said: string): void => {
+  const addFinding = (what: string, verdict: Finding['verdict'], said: string): void => {
     findings.push({ what, verdict, said })
   }
   try {
@@ -118,7 +118,7 @@ async function examine(call: Call): Promise<Answer> {
       await using _ = store
       const { opening } = store
       const lines = openingLines(opening)
-      found(
+      addFinding(
         'opening',
         lines.length === 0 ? 'well' : opening.setAside === undefined ? 'careful' : 'repaired',
         lines.join('; ') || opening.found,
@@ -127,71 +127,77 @@ async function examine(call: Call): Promise<Answer> {
         signal: call.stop,
         onProgress: ({ rows, sizeBytes }) => call.screen.progress(`${rows} rows, ${sizeText(sizeBytes)} …`),
       })
-      for (const { file, what } of report.damages) found('bytes', 'damaged', `${file ?? 'a row'}: ${what}`)
+      for (const { file, what } of report.damages) addFinding('bytes', 'damaged', `${file ?? 'a row'}: ${what}`)
       call.stop.throwIfAborted()
       if (report.damages.length === 0) {
-        found(
+        addFinding(
           'bytes',
           'well',
           `${countText(report.rows, 'row')} and ${countText(report.files, 'file')} are as they were written`,
         )
       }
     }
-    // A killed node leaves its note and its socket behind. We hold the lock, so no process has the directory open.
+    // A killed node leaves its owner file and its socket behind. We acquired the lock, so no other process has the
+    // directory open.
     const owner = ownerOf(dir)
     if (owner !== undefined) {
       dropOwner(dir)
       rmSync(`${dir}/node.sock`, { force: true })
-      found('note', 'repaired', `process ${owner.pid} is gone; removed the note that it had left`)
+      addFinding('note', 'repaired', `process ${owner.pid} is gone; removed the note that it had left`)
     }
     // The node's retention settings are unknown here, so keep its whole history.
     await using node = await openNode({ dir, agent: 'doctor', log: { keepMs: Infinity, keepBytes: Infinity } })
     for (const { name, entries, origins } of node.status().spaces) {
-      const crowded = crowdedLine({ name, origins })
-      if (crowded !== undefined) found(`space ${name}`, 'careful', crowded)
-      // Also read the system entries with rules and conflicts, which listings leave out.
-      let own = 0
-      let read = 0
+      const originWarning = originLimitWarning({ name, origins })
+      if (originWarning !== undefined) addFinding(`space ${name}`, 'careful', originWarning)
+      // Also read the system entries for rules and conflicts, which listings omit.
+      let systemCount = 0
+      let readCount = 0
       try {
-        for await (const _ of node.scans.entries(node.replica.open(name), systemPrefix, '', () => undefined)) own++
+        for await (const _ of node.scans.entries(node.replica.open(name), systemPrefix, '', () => undefined))
+          systemCount++
         for await (const _ of node.space(name).entries()) {
-          if (++read % 1000 !== 0) continue
+          if (++readCount % 1000 !== 0) continue
           call.stop.throwIfAborted()
-          call.screen.progress(`${name}: ${read} …`)
+          call.screen.progress(`${name}: ${readCount} …`)
         }
-        const isWhole = read + own === entries
-        found(
+        const isComplete = readCount + systemCount === entries
+        addFinding(
           `space ${name}`,
-          isWhole ? 'well' : 'careful',
-          isWhole ? countText(read, 'entry', 'entries') : `${read} of ${entries - own} entries can be read`,
+          isComplete ? 'well' : 'careful',
+          isComplete
+            ? countText(readCount, 'entry', 'entries')
+            : `${readCount} of ${entries - systemCount} entries can be read`,
         )
       } catch (error) {
         if (!(error instanceof SkeinError)) throw error
-        found(`space ${name}`, 'damaged', `${error.message} (after ${countText(read, 'entry', 'entries')})`)
+        addFinding(`space ${name}`, 'damaged', `${error.message} (after ${countText(readCount, 'entry', 'entries')})`)
       }
     }
   } catch (error) {
-    if (call.stop.aborted && error === call.stop.reason) found('the rest', 'unknown', 'stopped before it was checked')
-    else if (!(error instanceof SkeinError) || !damage.has(error.code)) throw lockedBy(error, ownerOf(dir))
-    else found('directory', 'damaged', `${error.message} ${error.hint}`)
+    if (call.stop.aborted && error === call.stop.reason)
+      addFinding('the rest', 'unknown', 'stopped before it was checked')
+    else if (!(error instanceof SkeinError) || !corruptionCodes.has(error.code))
+      throw explainLockError(error, ownerOf(dir))
+    else addFinding('directory', 'damaged', `${error.message} ${error.hint}`)
   }
-  return answerOf({ dir }, findings)
+  return formatFindings({ dir }, findings)
 }
 
-function answerOf(subject: object, findings: readonly Finding[]): Answer {
+function formatFindings(subject: object, findings: readonly Finding[]): CommandResult {
   const rows = findings.map(({ what, verdict, said }): Cell[] => [what, { text: verdict, tone: tones[verdict] }, said])
-  const isWell = findings.every(({ verdict }) => verdict !== 'damaged' && verdict !== 'unknown')
+  const isHealthy = findings.every(({ verdict }) => verdict !== 'damaged' && verdict !== 'unknown')
   return {
-    data: { ...subject, well: isWell, findings },
+    data: { ...subject, well: isHealthy, findings },
     text: { columns: ['what', 'is', ''], rows, none: '' },
-    yes: isWell,
+    yes: isHealthy,
   }
 }
 
-function lockedBy(error: unknown, owner: { readonly pid: number } | undefined): unknown {
+function explainLockError(error: unknown, owner: { readonly pid: number } | undefined): unknown {
   const isLocked = error instanceof Error && 'code' in error && error.code === 'store_locked'
   if (!isLocked || owner === undefined) return error
-  return new OutOfReach(
+  return new UnreachableError(
     'store_locked',
     `process ${owner.pid} has this directory open`,
     `Ask that node with \`${programName} status\`, or stop it first.`,

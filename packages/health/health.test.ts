@@ -3,7 +3,7 @@ import { expect, onTestFinished, test, vi } from 'vitest'
 import { openNode } from '../../src/node/open/open.ts'
 import type { SkeinNode } from '../../src/node/node.ts'
 import type { Fields } from '../../src/base/value.ts'
-import { trusted, type Caller } from '../../src/service/access-rights.ts'
+import { trustedCaller, type Caller } from '../../src/service/access-rights.ts'
 import { healthOf, type Health } from './health.ts'
 import { Idempotency } from '../../src/service/idempotency.ts'
 import { Service, type Deadlines } from '../../src/service/service.ts'
@@ -27,7 +27,7 @@ async function opened(deadlines: Deadlines = {}): Promise<{
     .space('cloud')
     .as({ agent: 'keeper@node-1' })
     .presence.set({ keeper: { host: 'node-1' } })
-  return { node, look: (caller = trusted('local')) => healthOf(service, caller) }
+  return { node, look: (caller = trustedCaller('local')) => healthOf(service, caller) }
 }
 
 const well = { is: 'yes', reason: 'ready', says: 'it is ready', since: 1 }
@@ -129,7 +129,7 @@ test('many troubles of one kind hide no other kind, and callers with the same ri
   const { node, look } = await opened({ backup: Date.now() - hourMs })
   node.space('shop').register('open').set(true)
   for (let at = 0; at < 60; at++) node.journal.set(['budget', 'shop', `tokens/${at}`], -Date.now())
-  const [one, other] = await Promise.all([look(), look(trusted('metrics'))])
+  const [one, other] = await Promise.all([look(), look(trustedCaller('metrics'))])
   expect([...new Set(kinds(one))]).toEqual(['budget', 'ending'])
   expect(other).toBe(one)
 })

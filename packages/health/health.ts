@@ -1,36 +1,36 @@
 /**
- * The list of troubles, the most harmful first. The console, the commands, the probes, the metrics and the alerts all tell this list. A cause is told
- * once, at the rank of those that it hurts.
+ * Builds the health report: the fleet's current problems, most severe first. The console, the CLI, the probes, the
+ * metrics and the alerts all use this list. Each cause is reported once, at the rank of those it affects.
  */
 import { isServing } from '../agents/conditions.ts'
-import { revertsAt, rolloutIn } from '../agents/rollout.ts'
+import { revertsAt, parseRollout } from '../agents/rollout.ts'
 import { paysPrefix } from '../agents/payment.ts'
-import { capital } from '../agents/why.ts'
+import { capitalize } from '../agents/why.ts'
 import { countText, durationText, listText, valueText } from '../../src/base/readable.ts'
-import { driftText, emptyAt } from './tonight.ts'
-import { listIn } from '../../src/base/value.ts'
+import { driftText, forecastExhaustion } from './tonight.ts'
+import { asList } from '../../src/base/value.ts'
 import type { Conflict } from '../../src/conflicts/decide/evidence.ts'
 import { auditHead } from '../../src/conflicts/record/audit.ts'
 import { filePrefix, memoryPrefix } from '../memory/layout.ts'
 import { Memories } from '../memory/node/memories.ts'
 import { issueName } from '../repository/at-work.ts'
-import { isOfSystem } from '../../src/tasks/task.ts'
+import { isSystemTaskId } from '../../src/tasks/task.ts'
 import { seenPrefix, wantPrefix } from '../../src/tasks/drift/known.ts'
-import { tasksIn } from '../../src/service/tasks-in.ts'
-import { waitsForPeople } from '../../src/node/conflicts/conflict-filter.ts'
-import { may, mayKnow, type Caller } from '../../src/service/access-rights.ts'
-import { recordOf, wantKey } from '../agents/agent-records.ts'
-import { filesIn, type AgentOfFile } from '../agents/list.ts'
-import { customersIn } from '../agents/customers.ts'
-import { clockTrouble, diskTrouble, ownTroubles, type NodeTrouble } from '../../src/service/own-troubles.ts'
+import { existingTasksOf } from '../../src/service/tasks-in.ts'
+import { needsHumanDecision } from '../../src/node/conflicts/conflict-filter.ts'
+import { hasPermission, isSpaceVisible, type Caller } from '../../src/service/access-rights.ts'
+import { recordOf, desiredKey } from '../agents/agent-records.ts'
+import { listManagedAgents, type ManagedAgent } from '../agents/list.ts'
+import { listCustomers } from '../agents/customers.ts'
+import { clockProblem, diskProblem, ownProblems, type NodeProblem } from '../../src/service/own-troubles.ts'
 import type { PeerView } from '../../src/service/fleet-view.ts'
 import type { health } from './operations.ts'
 import type { ValueOf } from '../../src/base/schema.ts'
 import type { Service } from '../../src/service/service.ts'
-import { courseOf, tasksByBudget } from './timeline.ts'
+import { toTimeSeries, tasksByBudget } from './timeline.ts'
 
-/** The most harmful first. */
-export const troubleKinds = [
+/** The kinds of problem, most severe first. */
+export const problemKinds = [
   'alone',
   'customer',
   'twice',
@@ -47,169 +47,190 @@ export const troubleKinds = [
 ] as const
 
 export type Health = ValueOf<typeof health>
-export type Trouble = Health['troubles'][number]
+export type HealthProblem = Health['troubles'][number]
 
 const hourMs = 3_600_000
-/** An agent that starts for longer than this has a problem. A guess: a large image is pulled in less. */
+/** An agent that takes longer than this to start has a problem. Untuned: pulling a large image takes less. */
 const slowStartMs = hourMs / 12
-/** Changes arrive within seconds. A guess: a node that was away for long has them by then. */
-const lateMs = hourMs / 2
-/** A certificate should be renewed this long before its end. */
+/**
+ * Maximum replication lag. Changes normally arrive within seconds. Untuned: even a node that was offline for long
+ * catches up in this time.
+ */
+const maxLagMs = hourMs / 2
+/** How long before its expiry a certificate should be renewed. */
 const renewMs = 7 * 24 * hourMs
-/** Above this number, agents that are down for like reasons share a line. */
-const mostAlike = 3
-/** So that a thousand empty budgets do not hide a certificate that expires. */
-const mostOfKind = 20
+/** If agents are down for one reason with more distinct causes than this, they are reported as one problem. */
+const maxDistinctCauses = 3
+/** Limits the problems of each kind, so that a thousand empty budgets do not hide an expiring certificate. */
+const maxProblemsPerKind = 20
 
-/** A trouble that a person has to mend. */
-function trouble(
-  kind: Trouble['kind'],
+/** Creates a problem. By default it requires action by an operator. */
+function createProblem(
+  kind: HealthProblem['kind'],
   [says, more, does]: readonly [says: string, more: string, does: string],
   page: readonly string[],
-  rest: Partial<Trouble> = {},
-): Trouble {
-  return { kind, says, more, does, mends: false, count: 1, page, ...rest }
+  overrides: Partial<HealthProblem> = {},
+): HealthProblem {
+  return { kind, says, more, does, mends: false, count: 1, page, ...overrides }
 }
 
-/** An answer that took this long is given again for some times as long. Guesses: a thousand open questions, and a fifth of a processor. */
+/**
+ * A report that took at least `slowMs` to build is cached for `cacheFactor` times its build time. Untuned: meant for a
+ * thousand open escalations, and a fifth of one CPU.
+ */
 const slowMs = 250
-const restFactor = 4
-const looks = new WeakMap<Service, Map<string, Promise<Health>>>()
+const cacheFactor = 4
+const reportCache = new WeakMap<Service, Map<string, Promise<Health>>>()
 
-/** Callers with the same rights share a look. */
+/** Returns the health report. Callers with the same permissions share a report that is in progress or cached. */
 export function healthOf(service: Service, caller: Caller): Promise<Health> {
-  const all = looks.get(service) ?? new Map<string, Promise<Health>>()
-  looks.set(service, all)
-  const rights = JSON.stringify(caller.grants ?? 'all')
-  const known = all.get(rights)
-  if (known !== undefined) return known
+  const reports = reportCache.get(service) ?? new Map<string, Promise<Health>>()
+  reportCache.set(service, reports)
+  const permissions = JSON.stringify(caller.grants ?? 'all')
+  const cached = reports.get(permissions)
+  if (cached !== undefined) return cached
   const startMs = performance.now()
-  const end = (): void => void all.delete(rights)
-  const look = lookAt(service, caller).finally(() => {
+  const evict = (): void => void reports.delete(permissions)
+  const report = buildReport(service, caller).finally(() => {
     const tookMs = performance.now() - startMs
-    if (tookMs < slowMs) end()
-    else setTimeout(end, restFactor * tookMs).unref()
+    if (tookMs < slowMs) evict()
+    else setTimeout(evict, cacheFactor * tookMs).unref()
   })
-  all.set(rights, look)
-  return look
+  reports.set(permissions, report)
+  return report
 }
 
-async function lookAt(service: Service, caller: Caller): Promise<Health> {
+async function buildReport(service: Service, caller: Caller): Promise<Health> {
   const { node } = service
   const now = node.now()
-  const spaces = node.replica.spaces.flatMap(({ name }) => (mayKnow(caller, name) ? [name] : []))
-  const fleet = await inFleet(service)
-  const isAlone = fleet.some(({ kind }) => kind === 'alone')
-  const agents = (await Promise.all(spaces.map((space) => agentsOf(service, caller, space, isAlone)))).flat()
-  // A node that reaches nobody cannot know whether other hosts run their agents.
-  const down = agents.filter((one) => isDown(one, now) && !(isAlone && isLost(one)))
-  const unserved = (await Promise.all(spaces.map((space) => ofPayers(service, caller, space)))).flat()
-  const hurt = [...ofCustomers(down), ...unserved]
-  const waiting = (await Array.fromAsync(service.conflicts.open(caller))).filter(waitsForPeople)
+  const spaces = node.replica.spaces.flatMap(({ name }) => (isSpaceVisible(caller, name) ? [name] : []))
+  const fleet = await fleetProblems(service)
+  const isIsolated = fleet.some(({ kind }) => kind === 'alone')
+  const agents = (await Promise.all(spaces.map((space) => listActiveAgents(service, caller, space, isIsolated)))).flat()
+  // An isolated node cannot know whether other hosts are running their agents.
+  const down = agents.filter((agent) => isDown(agent, now) && !(isIsolated && isLost(agent)))
+  const unserved = (await Promise.all(spaces.map((space) => unservedCustomerProblems(service, caller, space)))).flat()
+  const customerProblems = [...downAgentProblems(down), ...unserved]
+  const waiting = (await Array.fromAsync(service.conflicts.open(caller))).filter(needsHumanDecision)
   const troubles = [
-    ...hurt,
-    // The customers of a silent host stand before the host.
-    ...fleet.filter(({ says }) => hurt.every((one) => one.says !== says)),
-    ...(await Promise.all(spaces.map((space) => ofPlans(service, caller, space)))).flat(),
-    ...ofConflicts(waiting, down),
-    ...agents.filter(({ conditions }) => conditions.Running?.reason === 'copy').map(ofCopy),
-    ...(await ofWork(service, caller, down)),
-    ...(await Promise.all(spaces.map((space) => ofUntaken(service, caller, space, down)))).flat(),
-    ...ofDeadlines(service),
-    ...ofHistory(service, spaces),
-    ...spaces.flatMap((space) => ofMemory(service, caller, space)),
-  ].toSorted(byHarm)
-  const tenants = (some: readonly Agent[]): number =>
-    new Set(some.map(({ file }) => file.tenant)).size + unserved.reduce((sum, { count }) => sum + count, 0)
-  const [all, lost] = [tenants(agents), tenants(down)]
-  const words = wordsOf(troubles, lost)
+    ...customerProblems,
+    // An unreachable host that affects customers is already reported at their higher rank.
+    ...fleet.filter(({ says }) => customerProblems.every((problem) => problem.says !== says)),
+    ...(await Promise.all(spaces.map((space) => rolloutProblems(service, caller, space)))).flat(),
+    ...conflictProblems(waiting, down),
+    ...agents.filter(({ conditions }) => conditions.Running?.reason === 'copy').map(duplicateAgentProblem),
+    ...(await workProblems(service, caller, down)),
+    ...(await Promise.all(spaces.map((space) => unhandledTaskProblems(service, caller, space, down)))).flat(),
+    ...deadlineProblems(service),
+    ...retentionProblems(service, spaces),
+    ...spaces.flatMap((space) => memoryProblems(service, caller, space)),
+  ].toSorted(bySeverity)
+  const countTenants = (group: readonly Agent[]): number =>
+    new Set(group.map(({ file }) => file.tenant)).size + unserved.reduce((sum, { count }) => sum + count, 0)
+  const [total, affected] = [countTenants(agents), countTenants(down)]
+  const summary = summarize(troubles, affected)
   return {
     node: service.nameOf(node.id),
     now,
-    ...words,
-    customers: all,
-    hurt: lost,
+    ...summary,
+    customers: total,
+    hurt: affected,
     decisions: waiting.length,
     screens: await screensFor(service, caller, spaces),
-    troubles: [...Map.groupBy(troubles, ({ kind }) => kind).values()].flatMap((some) => some.slice(0, mostOfKind)),
+    troubles: [...Map.groupBy(troubles, ({ kind }) => kind).values()].flatMap((group) =>
+      group.slice(0, maxProblemsPerKind),
+    ),
   }
 }
 
-/** Within a rank: first what only a person can mend, then the most customers, then the oldest. */
-function byHarm(one: Trouble, other: Trouble): number {
-  const byKind = troubleKinds.indexOf(one.kind) - troubleKinds.indexOf(other.kind)
-  const bySize = Number(one.mends) - Number(other.mends) || other.count - one.count
-  return byKind || bySize || (one.since ?? Infinity) - (other.since ?? Infinity)
+/**
+ * Orders problems by kind. Within a kind: those that need an operator first, then the most customers, then the oldest.
+ */
+function bySeverity(a: HealthProblem, b: HealthProblem): number {
+  const byKind = problemKinds.indexOf(a.kind) - problemKinds.indexOf(b.kind)
+  const bySize = Number(a.mends) - Number(b.mends) || b.count - a.count
+  return byKind || bySize || (a.since ?? Infinity) - (b.since ?? Infinity)
 }
 
-/** `lost`: customers without an agent. */
-function wordsOf(troubles: readonly Trouble[], lost: number): Pick<Health, 'says' | 'more'> {
-  const [first, second] = troubles.filter(({ kind }) => kind !== 'customer')
-  const customers = `${countText(lost, 'customer')} ${lost === 1 ? 'has' : 'have'} no agent`
-  const also = (one: Trouble | undefined): string => (one === undefined ? '' : ` Also: ${one.says}.`)
-  if (first?.kind === 'alone') return { says: first.says, more: lost === 0 ? '' : `As far as it knows, ${customers}.` }
-  if (lost === 0) return { says: first?.says ?? 'Nothing needs you', more: also(second).trim() }
-  const needy = troubles.reduce((sum, { kind, mends, count }) => sum + (kind === 'customer' && !mends ? count : 0), 0)
-  const needs = needy === 0 ? 'That mends itself.' : needy < lost ? `${needy} of them need you.` : 'They need you.'
+/** Builds the report's headline. `affected` is the number of customers without a working agent. */
+function summarize(problems: readonly HealthProblem[], affected: number): Pick<Health, 'says' | 'more'> {
+  const [first, second] = problems.filter(({ kind }) => kind !== 'customer')
+  const customers = `${countText(affected, 'customer')} ${affected === 1 ? 'has' : 'have'} no agent`
+  const also = (problem: HealthProblem | undefined): string => (problem === undefined ? '' : ` Also: ${problem.says}.`)
+  if (first?.kind === 'alone')
+    return { says: first.says, more: affected === 0 ? '' : `As far as it knows, ${customers}.` }
+  if (affected === 0) return { says: first?.says ?? 'Nothing needs you', more: also(second).trim() }
+  const needingOperator = problems.reduce(
+    (sum, { kind, mends, count }) => sum + (kind === 'customer' && !mends ? count : 0),
+    0,
+  )
+  const needs =
+    needingOperator === 0
+      ? 'That mends itself.'
+      : needingOperator < affected
+        ? `${needingOperator} of them need you.`
+        : 'They need you.'
   return { says: customers, more: needs + also(first) }
 }
 
 // --- nodes ------------------------------------------------------------------------------------------------------
 
-const silent = (host: string): string => `${host} is silent`
+const unreachableText = (host: string): string => `${host} is silent`
 
-function ofNode(id: string, one: NodeTrouble): Trouble {
-  return { ...one, count: 1, page: ['node', id] }
+function nodeProblem(id: string, problem: NodeProblem): HealthProblem {
+  return { ...problem, count: 1, page: ['node', id] }
 }
 
-async function inFleet(service: Service): Promise<readonly Trouble[]> {
+async function fleetProblems(service: Service): Promise<readonly HealthProblem[]> {
   const { node } = service
   const name = service.nameOf(node.id)
   const peers = (await service.fleet.peers()).filter(
     ({ state, onRoster, aheadMs }) => aheadMs !== undefined || (state !== 'left' && (onRoster || state !== 'unknown')),
   )
-  const isHere = ({ linked, state }: PeerView): boolean => linked || state === 'alive' || state === 'suspect'
-  const away = peers.filter((peer) => !isHere(peer) && peer.aheadMs === undefined)
-  const sinceOf = (some: readonly PeerView[]): Partial<Trouble> => {
-    const heard = some.flatMap(({ heardMs }) => heardMs ?? [])
-    return heard.length === 0 ? {} : { since: node.now() - Math.min(...heard) }
+  const isReachable = ({ linked, state }: PeerView): boolean => linked || state === 'alive' || state === 'suspect'
+  const unreachable = peers.filter((peer) => !isReachable(peer) && peer.aheadMs === undefined)
+  const sinceOf = (group: readonly PeerView[]): Partial<HealthProblem> => {
+    const silencesMs = group.flatMap(({ heardMs }) => heardMs ?? [])
+    return silencesMs.length === 0 ? {} : { since: node.now() - Math.min(...silencesMs) }
   }
-  const own = ownTroubles(service).map((one) => ofNode(node.id, one))
+  const own = ownProblems(service).map((problem) => nodeProblem(node.id, problem))
   const { gaps, lagMs } = node.fleet.health()
-  if (lagMs > lateMs) {
+  if (lagMs > maxLagMs) {
     const says = `${name} has lacked ${countText(gaps, 'change')} for ${durationText(lagMs)}`
-    own.push(trouble('node', [says, 'It answers with old values.', 'Start the node that has them.'], ['node', node.id]))
+    own.push(
+      createProblem('node', [says, 'It answers with old values.', 'Start the node that has them.'], ['node', node.id]),
+    )
   }
-  // One whose clock is refused is no proof of a network that works.
-  if (away.length > 0 && !peers.some(isHere)) {
+  // A peer that is rejected for its clock does not prove that the network works.
+  if (unreachable.length > 0 && !peers.some(isReachable)) {
     const more = `Its news of ${listText(peers.map((peer) => service.nameOf(peer.node)))} may be old.`
-    const does = `Look at its network, and start the others. ${forget(away[0]?.node)}`
-    own.push(trouble('alone', [`${name} reaches no other node`, more, does], ['fleet'], sinceOf(peers)))
-    away.length = 0
+    const does = `Look at its network, and start the others. ${forgetHint(unreachable[0]?.node)}`
+    own.push(createProblem('alone', [`${name} reaches no other node`, more, does], ['fleet'], sinceOf(peers)))
+    unreachable.length = 0
   }
-  const others = peers.flatMap((peer): readonly Trouble[] => {
+  const others = peers.flatMap((peer): readonly HealthProblem[] => {
     const { node: id, trouble: state, aheadMs, lacks } = peer
-    const called = service.nameOf(id)
-    if (state !== undefined && isHere(peer)) return [ofNode(id, diskTrouble(called, state))]
-    // If most others agree with each other, the clock of this node is the wrong one.
+    const peerName = service.nameOf(id)
+    if (state !== undefined && isReachable(peer)) return [nodeProblem(id, diskProblem(peerName, state))]
+    // If most peers agree with each other, it is this node's clock that is wrong.
     if (aheadMs !== undefined)
-      return own.some(({ kind }) => kind === 'clock') ? [] : [ofNode(id, clockTrouble(called, aheadMs))]
-    if (!away.includes(peer)) return []
-    const only = `${countText(lacks.here, 'change')} ${lacks.here === 1 ? 'is' : 'are'} only on ${called}`
-    const does = `Start ${called} again. ${forget(id)}`
+      return own.some(({ kind }) => kind === 'clock') ? [] : [nodeProblem(id, clockProblem(peerName, aheadMs))]
+    if (!unreachable.includes(peer)) return []
+    const only = `${countText(lacks.here, 'change')} ${lacks.here === 1 ? 'is' : 'are'} only on ${peerName}`
+    const does = `Start ${peerName} again. ${forgetHint(id)}`
     return lacks.here === 0
       ? [
-          trouble(
+          createProblem(
             'node',
-            [silent(called), 'The others keep the changes that it misses.', does],
+            [unreachableText(peerName), 'The others keep the changes that it misses.', does],
             ['node', id],
             sinceOf([peer]),
           ),
         ]
       : [
-          trouble(
+          createProblem(
             'loss',
-            [only, `${silent(called)}.`, `Start it again, and do not delete it.`],
+            [only, `${unreachableText(peerName)}.`, `Start it again, and do not delete it.`],
             ['node', id],
             sinceOf([peer]),
           ),
@@ -218,25 +239,30 @@ async function inFleet(service: Service): Promise<readonly Trouble[]> {
   return [...own, ...others]
 }
 
-const forget = (node = ''): string => `If it will not return: \`skein peers forget ${node}\``
+const forgetHint = (node = ''): string => `If it will not return: \`skein peers forget ${node}\``
 
 // --- customers --------------------------------------------------------------------------------------------------
 
-interface Agent extends AgentOfFile {
+interface Agent extends ManagedAgent {
   readonly space: string
-  /** When its roll-out takes the plan back. */
+  /** When the rollout reverts the agent's plan. */
   readonly backAt: number | undefined
 }
 
-/** Nobody is hurt by an agent that a person has stopped, or that is not paid for. */
-const unwanted: readonly unknown[] = ['deleting', 'stopped', 'unpaid']
+/** Phases that affect no customer: the agent is being deleted, was stopped by an operator, or is not paid for. */
+const inactivePhases: readonly unknown[] = ['deleting', 'stopped', 'unpaid']
 
-async function agentsOf(service: Service, caller: Caller, space: string, isAlone: boolean): Promise<readonly Agent[]> {
-  const plan = (id = ''): unknown => recordOf(service.node.space(space), wantKey('plan', id))
-  const all = await Array.fromAsync(filesIn(service, caller, space, isAlone))
+async function listActiveAgents(
+  service: Service,
+  caller: Caller,
+  space: string,
+  isIsolated: boolean,
+): Promise<readonly Agent[]> {
+  const plan = (id = ''): unknown => recordOf(service.node.space(space), desiredKey('plan', id))
+  const all = await Array.fromAsync(listManagedAgents(service, caller, space, isIsolated))
   return all
-    .filter(({ file }) => !unwanted.includes(file.phase))
-    .map((one) => ({ ...one, space, backAt: revertsAt(one.agent, plan(one.file.plan), one.conditions) }))
+    .filter(({ file }) => !inactivePhases.includes(file.phase))
+    .map((agent) => ({ ...agent, space, backAt: revertsAt(agent.agent, plan(agent.file.plan), agent.conditions) }))
 }
 
 const isLost = ({ conditions: { Running } }: Agent): boolean =>
@@ -247,16 +273,20 @@ function isDown({ conditions, cause, file: { phase, since = 0 } }: Agent, nowMs:
   return phase !== 'starting' || cause.who !== undefined || nowMs - since > slowStartMs
 }
 
-/** Agents with one cause share a line, and so do many with like ones. */
-function ofCustomers(down: readonly Agent[]): readonly Trouble[] {
-  const byReason = Map.groupBy(down, (one) => (isLost(one) ? silent(one.host ?? '') : (one.cause?.reason ?? '')))
+/** Reports agents that are down. Agents with the same cause share one problem, as do many with similar causes. */
+function downAgentProblems(down: readonly Agent[]): readonly HealthProblem[] {
+  const byReason = Map.groupBy(down, (agent) =>
+    isLost(agent) ? unreachableText(agent.host ?? '') : (agent.cause?.reason ?? ''),
+  )
   return [...byReason].flatMap(([reason, all]) => {
     const causes = [...Map.groupBy(all, ({ cause }) => cause?.says).values()]
-    return (causes.length > mostAlike ? [all] : causes).map((group) => ofCause(reason, group as [Agent, ...Agent[]]))
+    return (causes.length > maxDistinctCauses ? [all] : causes).map((group) =>
+      problemForCause(reason, group as [Agent, ...Agent[]]),
+    )
   })
 }
 
-function ofCause(reason: string, group: readonly [Agent, ...Agent[]]): Trouble {
+function problemForCause(reason: string, group: readonly [Agent, ...Agent[]]): HealthProblem {
   const [{ agent, space, cause: { says: evidence, next, who } = { says: '', next: '', who: undefined } }] = group
   const isOne = group.length === 1
   const subject = isOne ? agent : `${group.length} agents`
@@ -268,155 +298,179 @@ function ofCause(reason: string, group: readonly [Agent, ...Agent[]]): Trouble {
   }
   const says = isLost(group[0]) ? reason : (titles[reason] ?? `${subject} ${isOne ? 'does' : 'do'} not run`)
   const tenants = [...new Set(group.flatMap(({ file }) => file.tenant ?? []))]
-  const [since, back] = [group.flatMap(({ file }) => file.since ?? []), group.flatMap(({ backAt }) => backAt ?? [])]
-  const isGoingBack = reason !== 'asks' && back.length === group.length
-  const more = `For ${listText(tenants)}. ${capital(evidence)}.${isGoingBack ? ' The plan before it comes back by itself.' : ''}`
-  const does = `${who === undefined ? '' : `It needs ${who}. `}${capital(next)}.`
-  return trouble('customer', [says, more, does], isOne ? ['agent', agent] : ['fleet'], {
-    mends: who === undefined || isGoingBack,
+  const [since, revertTimes] = [
+    group.flatMap(({ file }) => file.since ?? []),
+    group.flatMap(({ backAt }) => backAt ?? []),
+  ]
+  const willRevert = reason !== 'asks' && revertTimes.length === group.length
+  const more = `For ${listText(tenants)}. ${capitalize(evidence)}.${willRevert ? ' The plan before it comes back by itself.' : ''}`
+  const does = `${who === undefined ? '' : `It needs ${who}. `}${capitalize(next)}.`
+  return createProblem('customer', [says, more, does], isOne ? ['agent', agent] : ['fleet'], {
+    mends: who === undefined || willRevert,
     count: tenants.length,
     space,
     ...(since.length > 0 && { since: Math.min(...since) }),
-    ...(isGoingBack && { endsAt: Math.min(...back) }),
+    ...(willRevert && { endsAt: Math.min(...revertTimes) }),
   })
 }
 
-function ofCopy({ agent, space, file: { tenant }, conditions: { Running } }: Agent): Trouble {
+function duplicateAgentProblem({ agent, space, file: { tenant }, conditions: { Running } }: Agent): HealthProblem {
   const more = `${tenant} gets two answers: ${Running?.says}.`
-  return trouble('twice', [`${agent} runs twice`, more, 'End the copy on that host.'], ['agent', agent], { space })
+  return createProblem('twice', [`${agent} runs twice`, more, 'End the copy on that host.'], ['agent', agent], {
+    space,
+  })
 }
 
-/** Customers who pay, and for whom no agent was made. */
-async function ofPayers(service: Service, caller: Caller, space: string): Promise<readonly Trouble[]> {
-  if (!may(caller, 'read', space, paysPrefix)) return []
-  const { customers, without } = await customersIn(service, caller, { space })
+/** Reports paying customers for whom no agent was provisioned. */
+async function unservedCustomerProblems(
+  service: Service,
+  caller: Caller,
+  space: string,
+): Promise<readonly HealthProblem[]> {
+  if (!hasPermission(caller, 'read', space, paysPrefix)) return []
+  const { customers, without } = await listCustomers(service, caller, { space })
   const says = `${countText(without, 'customer')} ${without === 1 ? 'pays, and has' : 'pay, and have'} nothing`
   const more = `It is ${listText(customers.slice(0, without).map(({ customer }) => customer))}.`
   const words = [says, more, '`skein customers` has the reasons.'] as const
-  return without === 0 ? [] : [trouble('customer', words, ['fleet'], { count: without, space })]
+  return without === 0 ? [] : [createProblem('customer', words, ['fleet'], { count: without, space })]
 }
 
-/** Agents have the plan before, until a better one is applied. */
-async function ofPlans({ node }: Service, caller: Caller, name: string): Promise<readonly Trouble[]> {
-  const [space, prefix] = [node.space(name), wantKey('plan', '')]
+/** Reports plans whose rollout has stopped. Agents stay on the previous plan until a corrected one is applied. */
+async function rolloutProblems({ node }: Service, caller: Caller, name: string): Promise<readonly HealthProblem[]> {
+  const [space, prefix] = [node.space(name), desiredKey('plan', '')]
   const keys = await Array.fromAsync(space.scan(prefix, '', ({ key }) => key, caller.id))
   return keys.flatMap((key) => {
-    const { stopped, first = '', at } = (may(caller, 'read', name, key) && rolloutIn(recordOf(space, key))) || {}
+    const {
+      stopped,
+      first = '',
+      at,
+    } = (hasPermission(caller, 'read', name, key) && parseRollout(recordOf(space, key))) || {}
     const says = `The plan ${key.slice(prefix.length)} has stopped at ${first}, so nobody has it`
     const does = 'Change the file, and apply it again.'
     return stopped === undefined
       ? []
-      : [trouble('plan', [says, `${stopped}.`, does], ['agent', first], { space: name, ...(at && { since: at }) })]
+      : [
+          createProblem('plan', [says, `${stopped}.`, does], ['agent', first], {
+            space: name,
+            ...(at && { since: at }),
+          }),
+        ]
   })
 }
 
 // --- work and money ---------------------------------------------------------------------------------------------
 
-/** Effects that may have happened twice, and the number of other decisions that wait for people. */
-function ofConflicts(waiting: readonly Conflict[], down: readonly Agent[]): readonly Trouble[] {
-  // The line of the agent has its question.
-  const told = new Set(down.map(({ conditions }) => conditions.Ready?.question))
-  const open = waiting.filter(({ task }) => task === undefined || !told.has(task.id))
-  const isTwice = ({ kind, subject }: Conflict): boolean => kind === 'effect' || subject[1] === 'twice'
-  const [twice, others] = [open.filter(isTwice), open.filter((one) => !isTwice(one))]
-  const endsAt = (some: readonly Conflict[]): Partial<Trouble> => ({
-    count: some.length,
-    endsAt: Math.min(...some.map(({ dueAt }) => dueAt)),
+/** Reports effects that may have run twice, and the number of other conflicts that await a human decision. */
+function conflictProblems(waiting: readonly Conflict[], down: readonly Agent[]): readonly HealthProblem[] {
+  // The problem reported for an agent already covers its escalation.
+  const reported = new Set(down.map(({ conditions }) => conditions.Ready?.question))
+  const open = waiting.filter(({ task }) => task === undefined || !reported.has(task.id))
+  const isDuplicate = ({ kind, subject }: Conflict): boolean => kind === 'effect' || subject[1] === 'twice'
+  const [duplicates, others] = [open.filter(isDuplicate), open.filter((conflict) => !isDuplicate(conflict))]
+  const endsAt = (group: readonly Conflict[]): Partial<HealthProblem> => ({
+    count: group.length,
+    endsAt: Math.min(...group.map(({ dueAt }) => dueAt)),
   })
-  const [first] = twice
-  const names = listText(twice.flatMap(({ keys }) => keys.map((key) => key.replace(/^task\//, ''))))
-  const agents = listText([...new Set(twice.flatMap(({ branches }) => branches.map(({ agent }) => agent)))])
+  const [first] = duplicates
+  const names = listText(duplicates.flatMap(({ keys }) => keys.map((key) => key.replace(/^task\//, ''))))
+  const agents = listText([...new Set(duplicates.flatMap(({ branches }) => branches.map(({ agent }) => agent)))])
   const does = 'Compare them at the provider, take back what is too much, and decide.'
-  const page = twice.length === 1 && first ? ['conflict', first.id] : ['inbox']
+  const page = duplicates.length === 1 && first ? ['conflict', first.id] : ['inbox']
   const count = `${countText(others.length, 'decision')} ${others.length === 1 ? 'waits' : 'wait'}`
   return [
     ...(first === undefined
       ? []
       : [
-          trouble('twice', [`${names} may have been done twice`, `By ${agents}.`, does], page, {
-            ...endsAt(twice),
+          createProblem('twice', [`${names} may have been done twice`, `By ${agents}.`, does], page, {
+            ...endsAt(duplicates),
             space: first.space,
           }),
         ]),
     ...(others.length === 0
       ? []
-      : [trouble('decision', [count, 'Work stands still until then.', 'Decide.'], ['inbox'], endsAt(others))]),
+      : [createProblem('decision', [count, 'Work stands still until then.', 'Decide.'], ['inbox'], endsAt(others))]),
   ]
 }
 
-async function ofWork(service: Service, caller: Caller, down: readonly Agent[]): Promise<readonly Trouble[]> {
+async function workProblems(
+  service: Service,
+  caller: Caller,
+  down: readonly Agent[],
+): Promise<readonly HealthProblem[]> {
   const { journal, isEarlier } = service.node
   const nowMs = service.node.now()
-  /** The journal still has what it knew of such a space. */
+  /** The journal retains its entries for a deleted space. */
   const isDeleted = (space: string): boolean => service.node.replica.find(space) === undefined
-  const troubles: Trouble[] = []
+  const problems: HealthProblem[] = []
   const { arbiter } = service.node.status()
   if (arbiter !== undefined && arbiter.state !== 'up') {
     const more = `${countText(arbiter.waiting ?? 0, 'exclusive task')} cannot begin. Other work goes on.`
     const says = `The arbiter ${arbiter.name} does not answer`
-    troubles.push(trouble('work', [says, more, 'Start it again.'], ['fleet'], { since: arbiter.sinceMs }))
+    problems.push(createProblem('work', [says, more, 'Start it again.'], ['fleet'], { since: arbiter.sinceMs }))
   }
   for (const [[, space = '', name = ''], count] of journal.all('stuck')) {
-    if (!may(caller, 'read', space) || typeof count !== 'number') continue
+    if (!hasPermission(caller, 'read', space) || typeof count !== 'number') continue
     const says = `${countText(count, 'agent')} ${count === 1 ? 'gets' : 'get'} no further in tasks of ${name}`
     const words = [says, 'They take ten times as long as usual.', 'Restart the worker. The next one goes on.'] as const
-    troubles.push(trouble('work', words, ['work'], { count, space }))
+    problems.push(createProblem('work', words, ['work'], { count, space }))
   }
   const { past } = isEarlier ? { past: [] } : await journal.read(nowMs - hourMs / 2)
-  const courses = new Map(past.map(([name, values]) => [JSON.stringify(name), values]))
+  const histories = new Map(past.map(([name, values]) => [JSON.stringify(name), values]))
   const waiting = new Map<string, Awaited<ReturnType<typeof tasksByBudget>>>()
   for (const [name, left] of journal.all('budget')) {
     const [, space = '', key = ''] = name
     if (isDeleted(space)) continue
-    const isTold = down.some(({ agent, cause }) => key === `tokens/${agent}` && cause?.reason === 'no_tokens')
-    const endsAt = emptyAt(courseOf(courses.get(JSON.stringify(name)) ?? []), nowMs) ?? Infinity
+    const isReported = down.some(({ agent, cause }) => key === `tokens/${agent}` && cause?.reason === 'no_tokens')
+    const endsAt = forecastExhaustion(toTimeSeries(histories.get(JSON.stringify(name)) ?? []), nowMs) ?? Infinity
     const isEmpty = Number(left) < 0
-    if (!may(caller, 'read', space, key) || isTold || (!isEmpty && endsAt > nowMs + hourMs)) continue
+    if (!hasPermission(caller, 'read', space, key) || isReported || (!isEmpty && endsAt > nowMs + hourMs)) continue
     const tasks = waiting.get(space) ?? (await tasksByBudget(service, caller, space))
     waiting.set(space, tasks)
     const count = isEmpty ? (tasks.get(key)?.length ?? 0) : 0
     const says = `The budget ${key} is ${isEmpty ? 'empty' : 'nearly empty'}`
     const words = [says, `Tasks that wait for it: ${count}.`, 'Grant more, or stop its spender.'] as const
     const when = isEmpty ? { since: -Number(left) } : { endsAt }
-    troubles.push(trouble('budget', words, ['budgets', space, key], { count, ...when }))
+    problems.push(createProblem('budget', words, ['budgets', space, key], { count, ...when }))
   }
   for (const [[, space = '', kind = ''], value] of journal.all('drift')) {
-    const [count, how, since] = listIn(value)
-    // Customers without an agent were told already.
-    const isTold = down.some((one) => one.space === space) && /^(?:runtime-|agent|key$|access$)/.test(kind)
-    if (typeof count !== 'number' || typeof since !== 'number' || isTold) continue
-    if (!may(caller, 'read', space) || nowMs - since < hourMs || isDeleted(space)) continue
+    const [count, how, since] = asList(value)
+    // Customers without an agent have already been reported.
+    const isReported = down.some((agent) => agent.space === space) && /^(?:runtime-|agent|key$|access$)/.test(kind)
+    if (typeof count !== 'number' || typeof since !== 'number' || isReported) continue
+    if (!hasPermission(caller, 'read', space) || nowMs - since < hourMs || isDeleted(space)) continue
     const says = driftText({ kind: 'drift', name: kind, since, count, how: valueText(how) })
     const words = [says, 'Nobody has repaired it for an hour.', 'See why, and repair it.'] as const
-    troubles.push(trouble('drift', words, ['world', space, kind], { count, since }))
+    problems.push(createProblem('drift', words, ['world', space, kind], { count, since }))
   }
-  return troubles
+  return problems
 }
 
-/** Tasks that no program does. Coding agents take an issue when they have time. */
-async function ofUntaken(
+/**
+ * Reports tasks that no worker handles. Issues are excluded, because coding agents pick them up when they have time.
+ */
+async function unhandledTaskProblems(
   service: Service,
   caller: Caller,
   space: string,
   down: readonly Agent[],
-): Promise<readonly Trouble[]> {
-  if (!may(caller, 'read', space)) return []
-  const all = (await (await tasksIn(service, space))?.untaken()) ?? []
-  const told = new Set(down.filter((one) => one.space === space).map(({ agent }) => agent))
+): Promise<readonly HealthProblem[]> {
+  if (!hasPermission(caller, 'read', space)) return []
+  const all = (await (await existingTasksOf(service, space))?.untaken()) ?? []
+  const reported = new Set(down.filter((agent) => agent.space === space).map(({ agent }) => agent))
   return all
-    .filter(({ name }) => name !== issueName && !isOfSystem(`${name}/`) && !told.has(name))
+    .filter(({ name }) => name !== issueName && !isSystemTaskId(`${name}/`) && !reported.has(name))
     .map(({ name, count, idleMs }) => {
       const more = `${countText(count, 'task')} in ${space} ${count === 1 ? 'waits' : 'wait'} for one.`
       const does = `Start the program that defines ${name}, or correct the name.`
       const rest = { count, space, since: service.node.now() - idleMs }
-      return trouble('work', [`No program does the task ${name}`, more, does], ['work'], rest)
+      return createProblem('work', [`No program does the task ${name}`, more, does], ['work'], rest)
     })
 }
 
 async function screensFor({ node }: Service, caller: Caller, spaces: readonly string[]): Promise<readonly string[]> {
   const has = async (...prefixes: readonly string[]): Promise<boolean> => {
     for (const space of node.replica.spaces.filter(({ name }) => spaces.includes(name)))
-      for (const prefix of prefixes.filter((one) => may(caller, 'read', space.name, one, true)))
+      for (const prefix of prefixes.filter((candidate) => hasPermission(caller, 'read', space.name, candidate, true)))
         for await (const _first of node.scans.entries(space, prefix, '', () => true)) return true
     return false
   }
@@ -430,33 +484,35 @@ async function screensFor({ node }: Service, caller: Caller, spaces: readonly st
   return Object.entries(filled).flatMap(([name, isFilled]) => (isFilled ? [name] : []))
 }
 
-function ofHistory({ node }: Service, spaces: readonly string[]): readonly Trouble[] {
+function retentionProblems({ node }: Service, spaces: readonly string[]): readonly HealthProblem[] {
   return spaces.flatMap((space) => {
     const { atMs = 0, untilMs = 0 } = node.replica.find(space)?.history.short ?? {}
     if (untilMs < node.now()) return []
     const says = `The history of ${space} goes back only ${durationText(node.now() - atMs)}`
     const more = 'Its changes need more room than `keepBytes` gives them.'
-    return [trouble('ending', [says, more, 'Raise `keepBytes`, or write less often.'], ['data', space], { space })]
+    return [
+      createProblem('ending', [says, more, 'Raise `keepBytes`, or write less often.'], ['data', space], { space }),
+    ]
   })
 }
 
-function ofMemory({ node }: Service, caller: Caller, space: string): readonly Trouble[] {
+function memoryProblems({ node }: Service, caller: Caller, space: string): readonly HealthProblem[] {
   const memory = node.parts.find((part) => part instanceof Memories)?.ifIndexed(node.replica.find(space))
-  if (memory === undefined || !may(caller, 'read', space, memoryPrefix, true)) return []
+  if (memory === undefined || !hasPermission(caller, 'read', space, memoryPrefix, true)) return []
   const { waiting, failure, full } = memory.lacks
   const waits = `${countText(waiting, 'memory', 'memories')} of ${space} ${waiting === 1 ? 'waits' : 'wait'} for a vector`
-  const why = `Until then, a search compares only their words.${failure === undefined ? '' : ` ${capital(failure)}.`}`
+  const why = `Until then, a search compares only their words.${failure === undefined ? '' : ` ${capitalize(failure)}.`}`
   const does = failure === undefined ? 'Wait.' : 'Look at the embedding model.'
   const lost = `A search of ${space} finds no further memories of ${listText(full)}`
   const room = ['The index of this node is full.', 'Remove old memories, or give the node a larger heap.'] as const
   const rest = { space, count: waiting, mends: failure === undefined }
   return [
-    ...(waiting === 0 ? [] : [trouble('ending', [waits, why, does], ['memory'], rest)]),
-    ...(full.length === 0 ? [] : [trouble('ending', [lost, ...room], ['memory'], { space })]),
+    ...(waiting === 0 ? [] : [createProblem('ending', [waits, why, does], ['memory'], rest)]),
+    ...(full.length === 0 ? [] : [createProblem('ending', [lost, ...room], ['memory'], { space })]),
   ]
 }
 
-function ofDeadlines(service: Service): readonly Trouble[] {
+function deadlineProblems(service: Service): readonly HealthProblem[] {
   const { id } = service.node
   const name = service.nameOf(id)
   const words = {
@@ -467,5 +523,5 @@ function ofDeadlines(service: Service): readonly Trouble[] {
   const due = Object.entries(service.deadlines()) as [keyof typeof words, number][]
   return due
     .filter(([what, endsAt]) => endsAt - service.node.now() < (what === 'backup' ? 0 : renewMs))
-    .map(([what, endsAt]) => trouble('ending', words[what], ['node', id], { endsAt }))
+    .map(([what, endsAt]) => createProblem('ending', words[what], ['node', id], { endsAt }))
 }

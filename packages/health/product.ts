@@ -1,5 +1,5 @@
-/** What is wrong, and what has happened. */
-import type { Product } from '../../src/service/product.ts'
+/** Plugin for the health report and the timeline of recent events. */
+import type { Plugin } from '../../src/service/product.ts'
 
 export const healthProduct = {
   name: 'health',
@@ -10,4 +10,4 @@ export const healthProduct = {
     ])
     return [...healthOperations, ...timelineOperations]
   },
-} satisfies Product
+} satisfies Plugin

@@ -2,7 +2,7 @@
 import { expect, onTestFinished, test } from 'vitest'
 import { openNode } from '../../src/node/open/open.ts'
 import type { SkeinNode } from '../../src/node/node.ts'
-import { trusted, type Caller } from '../../src/service/access-rights.ts'
+import { trustedCaller, type Caller } from '../../src/service/access-rights.ts'
 import { Idempotency } from '../../src/service/idempotency.ts'
 import { operationsByName } from '../../src/service/operations/all-operations.ts'
 import { Service } from '../../src/service/service.ts'
@@ -38,7 +38,7 @@ test('a token that may read one prefix sees only facts about it', async () => {
     ['away', 'n1'],
   ])
   expect(seen.budgets.length).toBe(1)
-  const all = await ask(trusted('local'))
+  const all = await ask(trustedCaller('local'))
   expect(all.facts.map(({ kind }) => kind)).toEqual(['empty', 'empty', 'empty', 'away', 'drift'])
 })
 
@@ -49,7 +49,7 @@ test('100 nodes, 200 budgets and hostile names make an answer of a limited size'
   node.journal.set(['budget', name, name], -Date.now())
   for (let at = 0; at < 100; at++) node.journal.set(['node', `${at}`.padStart(16, '0')], at % 2 === 0 ? 0 : -Date.now())
   for (let at = 0; at < 200; at++) node.journal.set(['budget', 'shop', `budget-${at}`], at)
-  const seen = await ask(trusted('local'))
+  const seen = await ask(trustedCaller('local'))
   expect([seen.nodes.length, seen.budgets.length]).toEqual([101, 50])
   expect(seen.facts.find(({ kind }) => kind === 'empty')).toMatchObject({ space: name, key: name, name })
   expect(JSON.stringify(seen).length).toBeLessThan(50_000)

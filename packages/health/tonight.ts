@@ -1,4 +1,7 @@
-/** What happened in the last hours, in sentences, and when budgets will be empty. The console and `skein tonight` use the same words. */
+/**
+ * Renders recent events as sentences, and forecasts when budgets will be exhausted. The console and `skein tonight`
+ * share this wording.
+ */
 import { countText } from '../../src/base/readable.ts'
 import type { ValueOf } from '../../src/base/schema.ts'
 import type { timeline } from './timeline-operations.ts'
@@ -7,58 +10,64 @@ export const factKinds = ['disk', 'empty', 'away', 'agent', 'drift'] as const
 
 export interface Fact extends Readonly<ValueOf<typeof timeline>['facts'][number]> {}
 
-/** A part of a sentence. With a fact, it is the name of what the fact is about. */
-export type Words = readonly (string | { readonly text: string; readonly of: Fact })[]
+/** A sentence as a list of fragments. A fragment with a fact names the subject of that fact. */
+export type EventSentence = readonly (string | { readonly text: string; readonly of: Fact })[]
 
-/** Times and amounts in the order of time. */
+/** Pairs of time and amount, in chronological order. */
 export type Course = readonly (readonly [at: number, amount: number])[]
 
 const minuteMs = 60_000
 
-/** A forecast measures the rate over this time, if something was spent in enough of its minutes. */
-const rateMs = 30 * minuteMs
-const leastSpendings = 10
+/** A forecast measures the burn rate over this window, provided that enough of its minutes saw spending. */
+const rateWindowMs = 30 * minuteMs
+const minSpendings = 10
 const stepMs = 5 * minuteMs
 
-/** How much a budget loses in a millisecond. Undefined if too little was spent lately to tell. */
-export function rateOf(course: Course, atMs: number): number | undefined {
+/**
+ * Returns a budget's burn rate per millisecond, or undefined if there was too little recent spending to estimate it.
+ */
+export function burnRate(series: Course, atMs: number): number | undefined {
   let spendings = 0
   let spent = 0
-  let before: number | undefined
-  for (const [at, left] of course) {
+  let previous: number | undefined
+  for (const [at, left] of series) {
     if (at > atMs) break
-    if (before !== undefined && at > atMs - rateMs && left < before) {
+    if (previous !== undefined && at > atMs - rateWindowMs && left < previous) {
       spendings++
-      spent += before - left
+      spent += previous - left
     }
-    before = left
+    previous = left
   }
-  return spendings < leastSpendings ? undefined : spent / rateMs
+  return spendings < minSpendings ? undefined : spent / rateWindowMs
 }
 
-/** When a budget will be empty if it goes on like this, to 5 minutes. */
-export function emptyAt(course: Course, atMs: number): number | undefined {
-  const left = course.findLast(([at]) => at <= atMs)?.[1] ?? 0
-  const rate = rateOf(course, atMs)
+/** Forecasts when a budget will be exhausted at its current burn rate, rounded to 5 minutes. */
+export function forecastExhaustion(series: Course, atMs: number): number | undefined {
+  const left = series.findLast(([at]) => at <= atMs)?.[1] ?? 0
+  const rate = burnRate(series, atMs)
   if (rate === undefined || left <= 0) return undefined
   const next = Math.ceil((atMs + 1) / stepMs) * stepMs
   return Math.max(next, Math.round((atMs + left / rate) / stepMs) * stepMs)
 }
 
-const name = (of: Fact): Words[number] => ({ text: of.name, of })
+const name = (fact: Fact): EventSentence[number] => ({ text: fact.name, of: fact })
 
 const agents = (count: number): string => countText(count, 'agent')
-/** The kind `runtime-HOST` has the programs of agents on a host. */
-function things(of: Fact): Words[number] {
-  const [, host] = /^runtime-(.+)$/.exec(of.name) ?? []
-  return { text: host === undefined ? countText(of.count ?? 0, of.name) : `${agents(of.count ?? 0)} on ${host}`, of }
+/** Names the drifted resources of a fact. The kind `runtime-HOST` holds the agent processes on one host. */
+function describeResources(fact: Fact): EventSentence[number] {
+  const [, host] = /^runtime-(.+)$/.exec(fact.name) ?? []
+  return {
+    text: host === undefined ? countText(fact.count ?? 0, fact.name) : `${agents(fact.count ?? 0)} on ${host}`,
+    of: fact,
+  }
 }
 
-/** `14 machines are missing`. */
-export const driftText = (of: Fact): string => `${plain([things(of)])} ${of.count === 1 ? 'is' : 'are'} ${state(of)}`
+/** Describes drift, for example `14 machines are missing`. */
+export const driftText = (fact: Fact): string =>
+  `${sentenceText([describeResources(fact)])} ${fact.count === 1 ? 'is' : 'are'} ${state(fact)}`
 
-/** How a thing differs. The console and the command line use these words. */
-export const driftWords: Readonly<Record<string, string>> = {
+/** Display text for each type of drift, shared by the console and the CLI. */
+export const driftLabels: Readonly<Record<string, string>> = {
   missing: 'missing',
   different: 'different from what is wanted',
   unlinked: 'not on record',
@@ -70,30 +79,30 @@ export const driftWords: Readonly<Record<string, string>> = {
   quarantined: 'in quarantine',
 }
 
-const state = ({ how = '' }: Fact): string => driftWords[how] ?? 'different from what is wanted'
+const state = ({ how = '' }: Fact): string => driftLabels[how] ?? 'different from what is wanted'
 
 export interface Event {
   readonly at: number
-  readonly says: Words
+  readonly says: EventSentence
   readonly of: Fact
 }
 
-/** When each fact began and ended, the earliest first. */
+/** Returns the start and end events of the facts, in chronological order. */
 export function eventsOf(facts: readonly Fact[]): readonly Event[] {
-  const begins = (of: Fact): Words => {
-    const lost = of.count === undefined || of.count === 0 ? '' : `, with ${agents(of.count)}`
-    if (of.kind === 'away') return [name(of), ` went away${lost}`]
-    if (of.kind === 'empty') return ['The budget ', name(of), ' ran out']
-    if (of.kind === 'disk') return ['The disk of ', name(of), ' began to refuse writes']
-    if (of.kind === 'agent') return [name(of), ' stopped working']
-    return of.kind === 'drift' ? [things(of), ` began to be ${state(of)}`] : []
+  const begins = (fact: Fact): EventSentence => {
+    const lost = fact.count === undefined || fact.count === 0 ? '' : `, with ${agents(fact.count)}`
+    if (fact.kind === 'away') return [name(fact), ` went away${lost}`]
+    if (fact.kind === 'empty') return ['The budget ', name(fact), ' ran out']
+    if (fact.kind === 'disk') return ['The disk of ', name(fact), ' began to refuse writes']
+    if (fact.kind === 'agent') return [name(fact), ' stopped working']
+    return fact.kind === 'drift' ? [describeResources(fact), ` began to be ${state(fact)}`] : []
   }
-  const ends = (of: Fact): Words => {
-    if (of.kind === 'away') return [name(of), ' was back']
-    if (of.kind === 'empty') return ['The budget ', name(of), ' was granted more']
-    if (of.kind === 'disk') return ['The disk of ', name(of), ' took writes again']
-    if (of.kind === 'agent') return [name(of), ' works again']
-    return of.kind === 'drift' ? [things(of), ' were as wanted again'] : []
+  const ends = (fact: Fact): EventSentence => {
+    if (fact.kind === 'away') return [name(fact), ' was back']
+    if (fact.kind === 'empty') return ['The budget ', name(fact), ' was granted more']
+    if (fact.kind === 'disk') return ['The disk of ', name(fact), ' took writes again']
+    if (fact.kind === 'agent') return [name(fact), ' works again']
+    return fact.kind === 'drift' ? [describeResources(fact), ' were as wanted again'] : []
   }
   return facts
     .flatMap((of): Event[] => [
@@ -101,8 +110,9 @@ export function eventsOf(facts: readonly Fact[]): readonly Event[] {
       ...(of.until === undefined ? [] : [{ at: of.until, says: ends(of), of }]),
     ])
     .filter(({ says }) => says.length > 0)
-    .toSorted((one, other) => one.at - other.at)
+    .toSorted((a, b) => a.at - b.at)
 }
 
-/** The text of a sentence, without its links. */
-export const plain = (words: Words): string => words.map((one) => (typeof one === 'string' ? one : one.text)).join('')
+/** Returns the text of a sentence, without its links. */
+export const sentenceText = (sentence: EventSentence): string =>
+  sentence.map((fragment) => (typeof fragment === 'string' ? fragment : fragment.text)).join('')

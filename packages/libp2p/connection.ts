@@ -1,35 +1,44 @@
 /**
- * A libp2p connection and its single stream as a `Connection`. Messages are queued here, because the library's buffers have no limit; it
- * gets only as much as it can send at once. Messages of one turn of the event loop leave together.
+ * Adapts a libp2p connection and its single stream to `Connection`. Messages are queued here because the library's
+ * buffers are unbounded; the library receives only as much as it can send immediately. Messages written in one
+ * event-loop tick are sent together.
  */
 import type { Connection as Libp2pLink, Stream } from '@libp2p/interface'
 import type { LinkTotals } from '../../src/transport/pulse.ts'
 import { SocketConnection, type SocketParts } from '../../src/transport/socket-connection.ts'
-import { MessageReader, messageHead, marks, type StreamMark, type StreamRead } from './stream-messages.ts'
+import {
+  MessageReader,
+  encodeMessageHeader,
+  streamMarkers,
+  type StreamMarker,
+  type StreamRead,
+} from './stream-messages.ts'
 import type { ConnectionHandlers } from '../../src/transport/transport.ts'
 
 interface Libp2pParts extends SocketParts {
   readonly link: Libp2pLink
   readonly stream: Stream
-  /** Ends the connection at once. */
+  /** Closes the connection immediately. */
   readonly abort: (why: string) => void
 }
 
-/** The size of the pieces passed to the library. A noise packet holds 65,535 bytes, including its tag and a yamux header. */
-const pieceBytes = 65_000
-/** With this many waiting bytes, `send` returns false. The same as for a Node socket. */
-const enoughBytes = 65_536
+/**
+ * Size of the chunks passed to the library. A noise packet holds 65,535 bytes, including its tag and a yamux header.
+ */
+const chunkBytes = 65_000
+/** `send` returns false once this many bytes are buffered, as for a Node socket. */
+const highWaterBytes = 65_536
 
 export class Libp2pConnection extends SocketConnection<Libp2pParts> {
   readonly #reader = new MessageReader(this.parts.bounds.messageBytes)
-  /** Parts to send. The first `#queueAt` bytes of the first part have left. */
+  /** Buffers to send. The first `#queueOffset` bytes of the first buffer have already been sent. */
   #queue: Uint8Array[] = []
-  #queueAt = 0
+  #queueOffset = 0
   #queuedBytes = 0
-  #isFlushPlanned = false
+  #isFlushScheduled = false
   #owesDrained = false
   #readBytes = 0
-  #leftBytes = 0
+  #sentBytes = 0
   #closeTimer: NodeJS.Timeout | undefined
 
   start(handlers: ConnectionHandlers): void {
@@ -37,18 +46,18 @@ export class Libp2pConnection extends SocketConnection<Libp2pParts> {
     this.handlers = handlers
     stream.addEventListener('drain', () => this.#flush())
     // After `drain`, the library may still send buffered data. `idle` follows when that is done.
-    stream.addEventListener('idle', () => this.#planFlush())
-    stream.addEventListener('close', ({ error }) => this.#ended(error))
+    stream.addEventListener('idle', () => this.#scheduleFlush())
+    stream.addEventListener('close', ({ error }) => this.#handleClose(error))
     link.addEventListener('close', ({ error }) => {
       clearTimeout(this.#closeTimer)
-      this.#ended(error)
+      this.#handleClose(error)
       this.parts.ended()
     })
     // Add this listener last, because data that has already arrived is delivered from here on.
     stream.addEventListener('message', ({ data }) => {
       for (const bytes of data instanceof Uint8Array ? [data] : data) {
         this.#readBytes += bytes.length
-        if (this.state !== 'closed') this.#reader.read(bytes, (read) => this.#take(read))
+        if (this.state !== 'closed') this.#reader.read(bytes, (read) => this.#handleRead(read))
       }
     })
   }
@@ -58,17 +67,17 @@ export class Libp2pConnection extends SocketConnection<Libp2pParts> {
   }
 
   protected write(bytes: Uint8Array): void {
-    this.#push(messageHead(bytes.length), bytes)
+    this.#push(encodeMessageHeader(bytes.length), bytes)
   }
 
   protected hasRoom(): boolean {
-    if (this.waitingBytes >= enoughBytes) this.#owesDrained = true
+    if (this.waitingBytes >= highWaterBytes) this.#owesDrained = true
     return !this.#owesDrained
   }
 
   protected finish(): void {
-    // The peer closes the connection once it has read everything up to this mark.
-    this.#mark('bye')
+    // The peer closes the connection once it has read everything up to this marker.
+    this.#sendMarker('bye')
     this.#closeTimer = setTimeout(() => this.destroy(), this.parts.bounds.closeMs)
   }
 
@@ -77,15 +86,15 @@ export class Libp2pConnection extends SocketConnection<Libp2pParts> {
   }
 
   protected ping(): void {
-    this.#mark('ping')
+    this.#sendMarker('ping')
   }
 
   protected get totals(): LinkTotals {
-    return { readBytes: this.#readBytes, leftBytes: this.#leftBytes, isWaiting: this.waitingBytes > 0 }
+    return { readBytes: this.#readBytes, leftBytes: this.#sentBytes, isWaiting: this.waitingBytes > 0 }
   }
 
-  #mark(mark: StreamMark): void {
-    this.#push(messageHead(marks[mark]))
+  #sendMarker(mark: StreamMarker): void {
+    this.#push(encodeMessageHeader(streamMarkers[mark]))
   }
 
   #push(...parts: readonly Uint8Array[]): void {
@@ -94,15 +103,15 @@ export class Libp2pConnection extends SocketConnection<Libp2pParts> {
       this.#queue.push(part)
       this.#queuedBytes += part.length
     }
-    this.#planFlush()
+    this.#scheduleFlush()
   }
 
-  #planFlush(): void {
-    if (this.#isFlushPlanned) return
-    this.#isFlushPlanned = true
-    // nextTick instead of a timer: the data leaves as soon as this turn ends.
+  #scheduleFlush(): void {
+    if (this.#isFlushScheduled) return
+    this.#isFlushScheduled = true
+    // nextTick rather than a timer, so that the data is sent as soon as this tick ends.
     process.nextTick(() => {
-      this.#isFlushPlanned = false
+      this.#isFlushScheduled = false
       this.#flush()
     })
   }
@@ -110,9 +119,9 @@ export class Libp2pConnection extends SocketConnection<Libp2pParts> {
   #flush(): void {
     const { stream } = this.parts
     while (this.state !== 'closed' && this.#queuedBytes > 0 && !stream.writableNeedsDrain) {
-      const piece = this.#piece()
+      const chunk = this.#nextChunk()
       try {
-        stream.send(piece)
+        stream.send(chunk)
       } catch (error) {
         return this.fail('peer_lost', `the connection broke: ${(error as Error).message}`, error)
       }
@@ -122,42 +131,45 @@ export class Libp2pConnection extends SocketConnection<Libp2pParts> {
     this.handlers?.drained()
   }
 
-  /** Takes the next piece of the queue and joins small parts, because each piece costs a header, a seal and a system call. */
-  #piece(): Uint8Array {
+  /**
+   * Dequeues the next chunk. Small buffers are coalesced, because each chunk costs a header, an encryption and a system
+   * call.
+   */
+  #nextChunk(): Uint8Array {
     const pieces: Uint8Array[] = []
-    let roomBytes = pieceBytes
+    let freeBytes = chunkBytes
     let at = 0
-    while (roomBytes > 0 && at < this.#queue.length) {
+    while (freeBytes > 0 && at < this.#queue.length) {
       const part = this.#queue[at] as Uint8Array
-      const piece = part.subarray(this.#queueAt, this.#queueAt + roomBytes)
+      const piece = part.subarray(this.#queueOffset, this.#queueOffset + freeBytes)
       pieces.push(piece)
-      roomBytes -= piece.length
-      this.#queueAt += piece.length
-      if (this.#queueAt < part.length) break
-      this.#queueAt = 0
+      freeBytes -= piece.length
+      this.#queueOffset += piece.length
+      if (this.#queueOffset < part.length) break
+      this.#queueOffset = 0
       at++
     }
     this.#queue.splice(0, at)
     const [first] = pieces
-    const whole = pieces.length === 1 && first !== undefined ? first : Buffer.concat(pieces)
-    this.#queuedBytes -= whole.length
-    this.#leftBytes += whole.length
-    return whole
+    const chunk = pieces.length === 1 && first !== undefined ? first : Buffer.concat(pieces)
+    this.#queuedBytes -= chunk.length
+    this.#sentBytes += chunk.length
+    return chunk
   }
 
-  /** Returns false to stop reading. */
-  #take(read: StreamRead): boolean {
+  /** Handles one message or marker. Returns false to stop reading. */
+  #handleRead(read: StreamRead): boolean {
     this.pulse.heard()
     switch (read.kind) {
       case 'bye':
         if (this.state === 'open') this.end(undefined)
-        this.#leave()
+        this.#closeLink()
         return false
       case 'broken':
         this.fail('peer_protocol', read.what)
         return false
       case 'ping':
-        if (this.state === 'open') this.#mark('pong')
+        if (this.state === 'open') this.#sendMarker('pong')
         break
       case 'message':
         if (this.state === 'open') this.handlers?.message(read.bytes)
@@ -168,14 +180,14 @@ export class Libp2pConnection extends SocketConnection<Libp2pParts> {
   }
 
   /** The peer has closed normally, so close this side too. */
-  #leave(): void {
+  #closeLink(): void {
     const { link, abort, bounds } = this.parts
     this.#queue = []
     this.#queuedBytes = 0
     link.close({ signal: AbortSignal.timeout(bounds.closeMs) }).catch((error: Error) => abort(error.message))
   }
 
-  #ended(error: Error | undefined): void {
+  #handleClose(error: Error | undefined): void {
     this.fail(
       'peer_lost',
       error === undefined ? 'it disconnected without a goodbye' : `it broke: ${error.message}`,

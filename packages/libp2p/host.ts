@@ -24,7 +24,7 @@ import { tcp } from '@libp2p/tcp'
 import { createLibp2p } from 'libp2p'
 import { limits } from '../../src/base/limits.ts'
 import type { Identity } from '../../src/transport/transport.ts'
-import { guarded } from './yamux-guard.ts'
+import { guardMuxer } from './yamux-guard.ts'
 
 interface HostConfig {
   readonly identity: Identity
@@ -49,7 +49,7 @@ export interface Libp2pHost {
 
 /** The receive window of a stream. With a round trip of 100 ms it allows 40 MB per second. */
 const windowBytes = 4_194_304
-const never = Number.MAX_SAFE_INTEGER
+const unlimited = Number.MAX_SAFE_INTEGER
 
 export async function openHost(config: HostConfig): Promise<Libp2pHost> {
   const { identity, proof, gater, handshakeMs, closeMs, sockets, relays, isRelayed, discovery } = config
@@ -70,21 +70,21 @@ export async function openHost(config: HostConfig): Promise<Libp2pHost> {
     connectionProtector: () => proof,
     connectionEncrypters: [noise()],
     streamMuxers: [
-      guarded(
+      guardMuxer(
         yamux({
           // One for Skein, and some for relaying and identify.
           maxInboundStreams: relays ? limits.linksIn : 8,
           maxOutboundStreams: relays ? limits.linksIn : 8,
-          streamOptions: { maxStreamWindowSize: windowBytes, inactivityTimeout: never },
+          streamOptions: { maxStreamWindowSize: windowBytes, inactivityTimeout: unlimited },
         }),
         windowBytes,
       ),
     ],
     connectionGater: gater,
     connectionManager: {
-      maxConnections: never,
-      maxIncomingPendingConnections: never,
-      inboundConnectionThreshold: never,
+      maxConnections: unlimited,
+      maxIncomingPendingConnections: unlimited,
+      inboundConnectionThreshold: unlimited,
       inboundUpgradeTimeout: handshakeMs,
       inboundStreamProtocolNegotiationTimeout: handshakeMs,
       outboundStreamProtocolNegotiationTimeout: handshakeMs,

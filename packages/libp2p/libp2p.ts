@@ -1,9 +1,9 @@
 /**
- * Links over libp2p: tcp, noise, yamux, and circuits through relays. Each link is one connection with one stream, `/skein/1`. Only this
- * module loads the libp2p packages, and it is loaded only when the configuration asks for libp2p.
+ * Transport over libp2p: tcp, noise, yamux, and circuits through relays. Each link is one connection with one stream,
+ * `/skein/1`. Only this module loads the libp2p packages, and it is loaded only when the configuration selects libp2p.
  *
- * Noise proves the peer's identity. With a fleet key, the fleet proof comes first, before noise, and strangers are limited exactly as with
- * ws. Without a fleet key, only loopback addresses are allowed.
+ * Noise authenticates the peer's identity. With a fleet key, the fleet proof runs before noise, and unauthenticated
+ * connections are limited exactly as with ws. Without a fleet key, only loopback addresses are allowed.
  */
 import { hostname } from 'node:os'
 import type {
@@ -23,7 +23,7 @@ import { FleetProof } from './proof.ts'
 import { isMultiaddress, multiaddressText, parseMultiaddress } from '../../src/transport/multiaddress.ts'
 import type { Multiaddress } from '../../src/transport/multiaddress.ts'
 import { nodeIdOf } from '../../src/transport/transport.ts'
-import type { Identity, Opened, RefusalReason, Transport } from '../../src/transport/transport.ts'
+import type { Identity, Opened, ConnectionRejectionReason, Transport } from '../../src/transport/transport.ts'
 import { SocketTransport, type SocketOptions } from '../../src/transport/socket-transport.ts'
 import type { IncomingSocket } from '../../src/transport/incoming.ts'
 
@@ -45,7 +45,7 @@ export interface Libp2pTransportOptions extends SocketOptions {
 const protocol = '/skein/1'
 
 /** A dial in progress. */
-interface Attempt {
+interface DialAttempt {
   /** Whether the connection was established. */
   isConnected: boolean
   /** Whether the peer closed it. */
@@ -62,11 +62,11 @@ class Libp2pTransport extends SocketTransport implements Transport {
   readonly name = 'libp2p'
   readonly #options: Libp2pTransportOptions
   readonly #proof: FleetProof
-  /** By their abort signal, which the library passes on to the proof. */
-  readonly #attempts = new WeakMap<AbortSignal, Attempt>()
-  /** By the timeline object, which a connection shares with all objects that the library creates for it. */
+  /** Keyed by the dial's abort signal, which the library passes on to the proof. */
+  readonly #attempts = new WeakMap<AbortSignal, DialAttempt>()
+  /** Keyed by the `timeline` object, which a connection shares with all objects that the library creates for it. */
   readonly #sockets = new WeakMap<object, IncomingLibp2pSocket>()
-  /** The raw connection below a libp2p connection, also by timeline. */
+  /** The raw connection underlying each libp2p connection, also keyed by `timeline`. */
   readonly #rawConnections = new WeakMap<object, MessageStream>()
   readonly #closing = new AbortController()
   #host: Promise<Libp2pHost> | undefined
@@ -125,7 +125,7 @@ class Libp2pTransport extends SocketTransport implements Transport {
         if (address.isRelayed) this.#renewReservation(listener, address)
         const [first] = listener.getAddrs()
         if (address.isRelayed) bound.push(address.text)
-        else if (first !== undefined) bound.push(reachable(address, first.toString()))
+        else if (first !== undefined) bound.push(dialableAddress(address, first.toString()))
       }
     }
     const self = (await this.#open()).libp2p.peerId.toString()
@@ -135,21 +135,21 @@ class Libp2pTransport extends SocketTransport implements Transport {
     this.addresses = advertise ?? named
   }
 
-  /** Asks for a new reservation if the relay was offline, at the start or later. */
+  /** Periodically requests a new reservation while there is none, because the relay was offline at startup or later. */
   #renewReservation(listener: Listener, { text }: Multiaddress): void {
-    let isAsking = false
-    let isTold = false
+    let isRequesting = false
+    let isReported = false
     const timer = setInterval(() => {
-      if (isAsking) return
-      if (listener.getAddrs().length > 0) return void (isTold = false)
-      isAsking = true
+      if (isRequesting) return
+      if (listener.getAddrs().length > 0) return void (isReported = false)
+      isRequesting = true
       listener
         .listen(multiaddr(text))
         .catch(({ message }: Error) => {
-          if (!isTold) this.refused('in', text, 'gone', `the relay gave no reservation to this node: ${message}`)
-          isTold = true
+          if (!isReported) this.refused('in', text, 'gone', `the relay gave no reservation to this node: ${message}`)
+          isReported = true
         })
-        .finally(() => (isAsking = false))
+        .finally(() => (isRequesting = false))
     }, this.bounds.checkEveryMs).unref()
     this.#closing.signal.addEventListener('abort', () => clearInterval(timer))
   }
@@ -167,11 +167,11 @@ class Libp2pTransport extends SocketTransport implements Transport {
       identity,
       proof: this.#proof,
       gater: {
-        denyInboundConnection: (connection) => !this.#enter(connection),
+        denyInboundConnection: (connection) => !this.#registerIncoming(connection),
         denyInboundEncryptedConnection: (peer, connection) => !this.#hasProvenKey(peer, connection),
         denyOutboundEncryptedConnection: (peer, connection) => !this.#hasProvenKey(peer, connection),
       },
-      // incoming.ts has the actual timeout and must fire first.
+      // incoming.ts enforces the actual timeout, which must fire first.
       handshakeMs: handshakeMs + 1000,
       closeMs,
       sockets: linksIn + strangers,
@@ -179,26 +179,29 @@ class Libp2pTransport extends SocketTransport implements Transport {
       isRelayed: listen.some((text) => parseMultiaddress(text).isRelayed),
       discovery: discover?.name,
     })
-    await host.libp2p.handle(protocol, (stream, link) => this.#arrived(stream, link), {
+    await host.libp2p.handle(protocol, (stream, link) => this.#handleStream(stream, link), {
       maxInboundStreams: 1,
       runOnLimitedConnection: true,
     })
-    if (relay) host.libp2p.addEventListener('connection:open', ({ detail }) => this.#settle(detail))
+    if (relay) host.libp2p.addEventListener('connection:open', ({ detail }) => this.#admit(detail))
     if (discover !== undefined) {
       host.libp2p.addEventListener('peer:discovery', ({ detail: { id, multiaddrs } }) => {
         if (id.publicKey?.type !== 'Ed25519') return
-        for (const one of multiaddrs) discover.found(nodeIdOf(id.publicKey.raw), one.toString())
+        for (const address of multiaddrs) discover.found(nodeIdOf(id.publicKey.raw), address.toString())
       })
     }
     return host
   }
 
-  /** Registers an incoming connection. Returns false if there is no room for it. */
-  #enter(connection: MultiaddrConnection): boolean {
+  /**
+   * Registers an incoming connection. Returns false if it is rejected, for example because a connection limit is
+   * reached.
+   */
+  #registerIncoming(connection: MultiaddrConnection): boolean {
     if (this.isClosed || this.#accept === undefined) return false
     const socket = new IncomingLibp2pSocket(connection)
     this.#sockets.set(connection.timeline, socket)
-    // Report what the library found wrong, before the connection is forgotten.
+    // Report the library's error before the connection is discarded.
     connection.addEventListener('close', ({ error, local }) => {
       if (local === true && error !== undefined && !isReset(error))
         this.incoming.refuse(socket, 'request', error.message)
@@ -207,7 +210,10 @@ class Libp2pTransport extends SocketTransport implements Transport {
     return !socket.destroyed
   }
 
-  /** A peer whose fleet proof and noise show different keys has relayed the proof of another node. */
+  /**
+   * Checks that the fleet proof and noise authenticated the same key. If they differ, the peer relayed another node's
+   * proof.
+   */
   #hasProvenKey({ publicKey }: PeerId, connection: MultiaddrConnection): boolean {
     if (publicKey?.type !== 'Ed25519') return false
     if (!this.hasFleetKey) return true
@@ -215,13 +221,13 @@ class Libp2pTransport extends SocketTransport implements Transport {
     return proven !== undefined && Buffer.compare(proven, publicKey.raw) === 0
   }
 
-  #settle(link: Libp2pLink): boolean {
+  #admit(link: Libp2pLink): boolean {
     const socket = this.#sockets.get(link.timeline)
     return socket === undefined || socket.isKnown || (socket.isKnown = this.incoming.admit(socket))
   }
 
-  #arrived(stream: Stream, link: Libp2pLink): void {
-    if (this.isClosed || this.#accept === undefined || !this.#settle(link)) {
+  #handleStream(stream: Stream, link: Libp2pLink): void {
+    if (this.isClosed || this.#accept === undefined || !this.#admit(link)) {
       return this.#abort(link, 'refused')
     }
     if (!isOpen(link, stream)) return this.#abort(link, 'it disconnected')
@@ -231,43 +237,44 @@ class Libp2pTransport extends SocketTransport implements Transport {
   async dial(text: string, opened: Opened, signal: AbortSignal): Promise<void> {
     const address = this.#parse(text)
     this.assertOpen()
-    const attempt: Attempt = { isConnected: false, isClosedThere: false, refusal: undefined }
-    const late = AbortSignal.timeout(this.bounds.handshakeMs)
-    const ending = AbortSignal.any([signal, late, this.#closing.signal])
-    // The library ties the socket to this signal for its whole life. So use a separate one, which no longer fires after the dial.
+    const attempt: DialAttempt = { isConnected: false, isClosedThere: false, refusal: undefined }
+    const timeout = AbortSignal.timeout(this.bounds.handshakeMs)
+    const cancellation = AbortSignal.any([signal, timeout, this.#closing.signal])
+    // The library ties the socket to the dial's signal for its whole lifetime, so use a separate signal that cannot
+    // fire after the dial.
     const dialling = new AbortController()
-    const giveUp = (): void => dialling.abort(ending.reason)
-    ending.addEventListener('abort', giveUp)
+    const abortDial = (): void => dialling.abort(cancellation.reason)
+    cancellation.addEventListener('abort', abortDial)
     this.#attempts.set(dialling.signal, attempt)
     let link: Libp2pLink | undefined
     try {
-      ending.throwIfAborted()
+      cancellation.throwIfAborted()
       const { transports } = await this.#open()
       link = await transports.dial(multiaddr(address.text), { signal: dialling.signal })
       const stream = await link.newStream(protocol, { signal: dialling.signal, runOnLimitedConnection: true })
-      ending.throwIfAborted()
-      // A stream that closed earlier would never report its end.
+      cancellation.throwIfAborted()
+      // A stream that has already closed would never emit its close event.
       if (!isOpen(link, stream)) throw new Error('it closed the connection during setup')
       this.#begin(link, stream, text, opened)
     } catch (error) {
       if (link !== undefined) this.#abort(link, 'the setup failed')
-      const [code, reason, what] = this.#dialFailure(attempt, signal, late, error as Error)
+      const [code, reason, what] = this.#dialFailure(attempt, signal, timeout, error as Error)
       this.refused('out', text, reason, what)
       throw new SkeinError(code, `${text} could not be dialled: ${what}`, { address: text }, error)
     } finally {
-      ending.removeEventListener('abort', giveUp)
+      cancellation.removeEventListener('abort', abortDial)
     }
   }
 
   #dialFailure(
-    { isConnected, isClosedThere, refusal }: Attempt,
+    { isConnected, isClosedThere, refusal }: DialAttempt,
     signal: AbortSignal,
-    late: AbortSignal,
+    timeout: AbortSignal,
     error: Error,
-  ): [code: ErrorCode, reason: RefusalReason, what: string] {
+  ): [code: ErrorCode, reason: ConnectionRejectionReason, what: string] {
     if (this.isClosed) return ['closed', 'gone', 'the transport was closed']
     if (signal.aborted) return ['aborted', 'gone', 'it was cancelled']
-    if (late.aborted) return ['peer_unreachable', 'slow', `no answer within ${this.bounds.handshakeMs} ms`]
+    if (timeout.aborted) return ['peer_unreachable', 'slow', `no answer within ${this.bounds.handshakeMs} ms`]
     if (refusal !== undefined) return ['peer_unproven', 'proof', refusal]
     if (!isConnected) return ['peer_unreachable', 'gone', error.message]
     if (isClosedThere)
@@ -276,15 +283,15 @@ class Libp2pTransport extends SocketTransport implements Transport {
   }
 
   #begin(link: Libp2pLink, stream: Stream, remote: string, opened: Opened): void {
-    // The gater has refused all peers without an Ed25519 key.
+    // The gater has rejected all peers without an Ed25519 key.
     const node = nodeIdOf(link.remotePeer.publicKey?.raw as Uint8Array)
-    const abort = (why: string): void => this.#abort(link, why)
+    const abort = (reason: string): void => this.#abort(link, reason)
     this.begin((common) => new Libp2pConnection({ ...common, link, stream, abort, remote, node }), opened)
   }
 
-  /** Aborts later, because the library does not expect a connection to end during one of its events. */
-  #abort(link: Libp2pLink, why: string): void {
-    const error = new Error(why)
+  /** Aborts on the next tick, because the library does not expect a connection to close during one of its events. */
+  #abort(link: Libp2pLink, reason: string): void {
+    const error = new Error(reason)
     process.nextTick(() => {
       link.abort(error)
       // If the upper layers are half closed, the library leaves the raw connection open.
@@ -307,7 +314,7 @@ class Libp2pTransport extends SocketTransport implements Transport {
   }
 }
 
-/** An incoming libp2p connection, as incoming.ts counts it. */
+/** An incoming libp2p connection, as incoming.ts tracks it. */
 class IncomingLibp2pSocket implements IncomingSocket {
   static #relayed = 0
   readonly remoteAddress: string
@@ -339,10 +346,10 @@ class IncomingLibp2pSocket implements IncomingSocket {
   }
 }
 
-/** A node that listens on all addresses needs one that peers can dial. By default, that is its host name. */
-function reachable({ host }: Multiaddress, bound: string): string {
-  const isAny = host === '0.0.0.0' || host === '::'
-  return isAny ? multiaddressText(hostname(), parseMultiaddress(bound).port) : bound
+/** Returns an address that peers can dial. A wildcard address is replaced by the host name. */
+function dialableAddress({ host }: Multiaddress, bound: string): string {
+  const isWildcard = host === '0.0.0.0' || host === '::'
+  return isWildcard ? multiaddressText(hostname(), parseMultiaddress(bound).port) : bound
 }
 
 function isReset(error: Error | undefined): boolean {

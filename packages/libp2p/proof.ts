@@ -1,10 +1,10 @@
 /**
- * Runs the handshake of handshake.ts on a new libp2p connection, before noise. A peer without a fleet key therefore never reaches
- * libp2p's own protocols. libp2p offers private networks with one shared key, but that key cannot be changed without downtime, and
- * proves no identity.
+ * Runs the handshake of handshake.ts on a new libp2p connection, before noise. A peer without a fleet key therefore
+ * never reaches libp2p's own protocols. libp2p offers private networks with one shared key, but that key cannot be
+ * rotated without downtime, and proves no identity.
  *
- * Each message follows one byte with its length. Noise then proves an identity again and encrypts the rest. libp2p-host.ts refuses a
- * peer whose two identities differ, so a proof cannot be relayed to another connection.
+ * Each message has a one-byte length prefix. Noise then authenticates the peer again and encrypts the rest. libp2p.ts
+ * rejects a peer whose two identities differ, so a proof cannot be relayed to another connection.
  */
 import type { ConnectionProtector, MessageStream } from '@libp2p/interface'
 import { Handshake, type HandshakeOutput } from '../../src/transport/handshake.ts'
@@ -15,7 +15,7 @@ interface ProofConfig {
   /** Without keys, no proof is required or given. */
   readonly fleetKeys: readonly Uint8Array[]
   readonly identity: Identity
-  /** A connection is open, and no data has been exchanged. */
+  /** Called when a connection has opened, before any data is exchanged. */
   readonly began: (stream: MessageStream, signal: AbortSignal | undefined) => void
   readonly refused: (stream: MessageStream, signal: AbortSignal | undefined, what: string) => void
 }
@@ -41,18 +41,18 @@ export class FleetProof implements ConnectionProtector {
     const binding = new Uint8Array(0)
     const machine = new Handshake({ role, fleetKeys, identity, fresh: freshKeyPair, binding })
     return new Promise((resolve, reject) => {
-      const over = (): void => {
+      const removeListeners = (): void => {
         stream.removeEventListener('message', onMessage)
         stream.removeEventListener('close', onClose)
         signal?.removeEventListener('abort', onAbort)
       }
       const fail = (error: Error): void => {
-        over()
+        removeListeners()
         reject(error)
       }
       const onAbort = (): void => fail(signal?.reason as Error)
       const onClose = (): void => fail(new Error('it closed the connection before its proof'))
-      const obey = (outputs: readonly HandshakeOutput[]): boolean => {
+      const executeOutputs = (outputs: readonly HandshakeOutput[]): boolean => {
         for (const output of outputs) {
           switch (output.kind) {
             case 'send':
@@ -64,7 +64,7 @@ export class FleetProof implements ConnectionProtector {
               return false
             case 'accepted':
               this.#proven.set(stream, output.publicKey)
-              over()
+              removeListeners()
               return false
           }
         }
@@ -77,7 +77,7 @@ export class FleetProof implements ConnectionProtector {
           const end = 1 + (received[0] as number)
           const message = Uint8Array.from(received.subarray(1, end))
           received = received.subarray(end)
-          if (obey(machine.handle(message))) continue
+          if (executeOutputs(machine.handle(message))) continue
           if (this.#proven.has(stream)) {
             // Bytes after the proof belong to noise.
             if (received.length > 0) stream.push(received)
@@ -91,7 +91,7 @@ export class FleetProof implements ConnectionProtector {
       signal?.addEventListener('abort', onAbort)
       stream.addEventListener('close', onClose)
       stream.addEventListener('message', onMessage)
-      obey(machine.start())
+      executeOutputs(machine.start())
     })
   }
 }

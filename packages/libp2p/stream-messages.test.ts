@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { MessageReader, messageHead, marks, type StreamRead } from './stream-messages.ts'
+import { MessageReader, encodeMessageHeader, streamMarkers, type StreamRead } from './stream-messages.ts'
 import { fc } from '../../test/support/fast-check.ts'
 
 function readAll(bytes: Uint8Array, cuts: readonly number[], messageBytes = 1000): StreamRead[] {
@@ -18,7 +18,7 @@ test('[K1] messages and marks are restored, wherever the stream is split', () =>
   fc.assert(
     fc.property(fc.array(item), fc.array(fc.nat()), (items, cuts) => {
       const parts = items.flatMap((one) =>
-        typeof one === 'string' ? [messageHead(marks[one])] : [messageHead(one.length), one],
+        typeof one === 'string' ? [encodeMessageHeader(streamMarkers[one])] : [encodeMessageHeader(one.length), one],
       )
       const reads = readAll(Buffer.concat(parts), cuts)
       const back = reads.map((read) => (read.kind === 'message' ? Uint8Array.from(read.bytes) : read.kind))
@@ -28,9 +28,9 @@ test('[K1] messages and marks are restored, wherever the stream is split', () =>
 })
 
 test('[K2] a message over the limit is reported once, and nothing after it is read', () => {
-  const good = Buffer.concat([messageHead(3), Buffer.from('abc')])
+  const good = Buffer.concat([encodeMessageHeader(3), Buffer.from('abc')])
   for (const length of [1001, 2 ** 31, 0xffff_fffc]) {
-    const reads = readAll(Buffer.concat([good, messageHead(length), good, good]), [8, 9, 13])
+    const reads = readAll(Buffer.concat([good, encodeMessageHeader(length), good, good]), [8, 9, 13])
     expect(reads.map(({ kind }) => kind)).toEqual(['message', 'broken'])
   }
 })
@@ -38,7 +38,7 @@ test('[K2] a message over the limit is reported once, and nothing after it is re
 test('[K2] a claimed length takes no memory before its bytes arrive', () => {
   const reader = new MessageReader(2 ** 30)
   const before = process.memoryUsage().arrayBuffers
-  reader.read(messageHead(2 ** 30), () => true)
+  reader.read(encodeMessageHeader(2 ** 30), () => true)
   reader.read(new Uint8Array(10), () => true)
   expect(process.memoryUsage().arrayBuffers - before).toBeLessThan(2 ** 20)
 })

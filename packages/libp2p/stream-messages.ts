@@ -1,33 +1,35 @@
 /**
- * Messages on a byte stream, for transports without messages of their own. A message is preceded by its length in four bytes, most
- * significant first. The highest lengths are marks instead: a ping, a pong, and a bye before a normal close.
+ * Length-prefixed framing for transports that provide only a byte stream. Each message is preceded by its length as a
+ * big-endian 32-bit integer. The highest values are control markers instead: ping, pong, and bye, which precedes a
+ * normal close.
  *
- * The reader accepts any input safely. Its memory use follows the bytes received, not the length that a peer claims.
+ * The reader is safe on any input. Its memory use is proportional to the bytes received, not to the length that a peer
+ * claims.
  */
 
-const headBytes = 4
+const headerBytes = 4
 
-export const marks = { ping: 0xffff_ffff, pong: 0xffff_fffe, bye: 0xffff_fffd } as const
+export const streamMarkers = { ping: 0xffff_ffff, pong: 0xffff_fffe, bye: 0xffff_fffd } as const
 
-export type StreamMark = keyof typeof marks
+export type StreamMarker = keyof typeof streamMarkers
 
-export function messageHead(lengthOrMark: number): Uint8Array {
-  const head = new Uint8Array(headBytes)
-  new DataView(head.buffer).setUint32(0, lengthOrMark)
-  return head
+export function encodeMessageHeader(lengthOrMarker: number): Uint8Array {
+  const header = new Uint8Array(headerBytes)
+  new DataView(header.buffer).setUint32(0, lengthOrMarker)
+  return header
 }
 
 export type StreamRead =
   | { readonly kind: 'message'; readonly bytes: Uint8Array }
-  | { readonly kind: StreamMark }
+  | { readonly kind: StreamMarker }
   /** The input is invalid. Nothing after it is read. */
   | { readonly kind: 'broken'; readonly what: string }
 
 export class MessageReader {
   readonly #messageBytes: number
-  readonly #head = new Uint8Array(headBytes)
-  #headHas = 0
-  /** The length of the message that is being received; undefined while its header is. */
+  readonly #header = new Uint8Array(headerBytes)
+  #headerLength = 0
+  /** Length of the message being received; undefined while a header is being read. */
   #length: number | undefined
   #parts: Uint8Array[] = []
   #partBytes = 0
@@ -37,30 +39,30 @@ export class MessageReader {
     this.#messageBytes = messageBytes
   }
 
-  /** Passes on each complete message and mark, until `take` returns false. */
-  read(bytes: Uint8Array, take: (read: StreamRead) => boolean): void {
+  /** Passes each complete message and marker to `handle`, until it returns false. */
+  read(bytes: Uint8Array, handle: (read: StreamRead) => boolean): void {
     let at = 0
     while (at < bytes.length && !this.#isBroken) {
       if (this.#length === undefined) {
-        this.#head[this.#headHas++] = bytes[at++] as number
-        if (this.#headHas < headBytes) continue
-        this.#headHas = 0
-        const read = this.#begin(new DataView(this.#head.buffer).getUint32(0))
-        if (read !== undefined && !take(read)) return
+        this.#header[this.#headerLength++] = bytes[at++] as number
+        if (this.#headerLength < headerBytes) continue
+        this.#headerLength = 0
+        const read = this.#begin(new DataView(this.#header.buffer).getUint32(0))
+        if (read !== undefined && !handle(read)) return
         continue
       }
       const part = bytes.subarray(at, at + this.#length - this.#partBytes)
       at += part.length
       this.#parts.push(part)
       this.#partBytes += part.length
-      if (this.#partBytes === this.#length && !take({ kind: 'message', bytes: this.#whole() })) return
+      if (this.#partBytes === this.#length && !handle({ kind: 'message', bytes: this.#assemble() })) return
     }
   }
 
   #begin(length: number): StreamRead | undefined {
-    if (length === marks.ping) return { kind: 'ping' }
-    if (length === marks.pong) return { kind: 'pong' }
-    if (length === marks.bye) return { kind: 'bye' }
+    if (length === streamMarkers.ping) return { kind: 'ping' }
+    if (length === streamMarkers.pong) return { kind: 'pong' }
+    if (length === streamMarkers.bye) return { kind: 'bye' }
     if (length > this.#messageBytes) {
       this.#isBroken = true
       return { kind: 'broken', what: `a message of ${length} bytes is over the limit of ${this.#messageBytes}` }
@@ -70,19 +72,19 @@ export class MessageReader {
     return undefined
   }
 
-  #whole(): Uint8Array {
+  #assemble(): Uint8Array {
     const [first, ...more] = this.#parts
     const length = this.#length as number
     this.#length = undefined
     this.#parts = []
     this.#partBytes = 0
     if (first !== undefined && more.length === 0) return first
-    const whole = new Uint8Array(length)
+    const message = new Uint8Array(length)
     let at = 0
     for (const part of [first as Uint8Array, ...more]) {
-      whole.set(part, at)
+      message.set(part, at)
       at += part.length
     }
-    return whole
+    return message
   }
 }

@@ -1,18 +1,18 @@
 /**
- * Protects against two weaknesses of @chainsafe's yamux, which a malicious peer could use:
- * - It buffers a frame until it is complete, and checks the window only then. One header could claim 4 GiB.
- * - After invalid data it sends a goodbye. If the connection is already closed, this throws inside an event handler, which would end
- *   the process.
+ * Guards against two weaknesses of @chainsafe's yamux that a malicious peer could exploit:
+ * - It buffers a frame until it is complete, and only then checks the window. One header could claim 4 GiB.
+ * - After invalid data it sends a goodbye. If the connection is already closed, this throws inside an event handler,
+ *   which would crash the process.
  */
 import type { StreamMuxer, StreamMuxerFactory } from '@libp2p/interface'
 
-const headBytes = 12
+const headerBytes = 12
 
 /** Tracks the sizes of incoming frames without storing them. */
 export class FrameWatch {
   readonly #frameBytes: number
-  readonly #head = new Uint8Array(headBytes)
-  #headHas = 0
+  readonly #header = new Uint8Array(headerBytes)
+  #headerLength = 0
   #bodyBytes = 0
 
   /** `frameBytes` is the largest allowed frame. */
@@ -30,11 +30,11 @@ export class FrameWatch {
         at += skipped
         continue
       }
-      this.#head[this.#headHas++] = bytes[at++] as number
-      if (this.#headHas < headBytes) continue
-      this.#headHas = 0
-      const isData = this.#head[1] === 0
-      this.#bodyBytes = isData ? new DataView(this.#head.buffer).getUint32(8) : 0
+      this.#header[this.#headerLength++] = bytes[at++] as number
+      if (this.#headerLength < headerBytes) continue
+      this.#headerLength = 0
+      const isData = this.#header[1] === 0
+      this.#bodyBytes = isData ? new DataView(this.#header.buffer).getUint32(8) : 0
       if (this.#bodyBytes > this.#frameBytes) return false
     }
     return true
@@ -42,17 +42,17 @@ export class FrameWatch {
 }
 
 /** An internal method of the library's muxer, called with all incoming data. */
-interface Taking {
+interface MuxerInternals {
   onData(data: Uint8Array | Iterable<Uint8Array>): void
 }
 
-export function guarded(make: () => StreamMuxerFactory, frameBytes: number): () => StreamMuxerFactory {
+export function guardMuxer(createFactory: () => StreamMuxerFactory, frameBytes: number): () => StreamMuxerFactory {
   return () => {
-    const factory = make()
+    const factory = createFactory()
     return {
       protocol: factory.protocol,
       createStreamMuxer(connection) {
-        const muxer = factory.createStreamMuxer(connection) as StreamMuxer & Taking
+        const muxer = factory.createStreamMuxer(connection) as StreamMuxer & MuxerInternals
         const watch = new FrameWatch(frameBytes)
         const onData = muxer.onData.bind(muxer)
         muxer.onData = (data) => {

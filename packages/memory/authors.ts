@@ -1,39 +1,40 @@
 /**
- * Says who may state facts about a subject. The record `memory//authors` has a field for each subject, with the names of agents: `{ payments: ['ada'] }`.
- * Facts of others that name the subject are kept, marked, and found after all others.
+ * Restricts who may state facts about a subject. The record `memory//authors` maps each subject to the names of its
+ * authorized agents: `{ payments: ['ada'] }`. Facts by other agents that mention the subject are stored, but are marked
+ * and ranked last.
  */
-import { stemOf, wordsOf } from './words.ts'
+import { stemOf, tokenize } from './words.ts'
 import { memoryPrefix } from './layout.ts'
-import { textOf, type Memory } from './names.ts'
+import { memoryText, type Memory } from './names.ts'
 
-/** The agents, by the name of a subject. */
+/** The authorized agents, by subject. */
 export type Authors = ReadonlyMap<string, ReadonlySet<string>>
 
-/** No subject has this key. */
+/** This key cannot collide with the key of any subject. */
 export const authorsEntry: string = `${memoryPrefix}/authors`
 
-/** Each search looks for all of them. A guess. */
-const mostSubjects = 100
+/** Every search checks all subjects, so their number is limited. Untuned. */
+const maxSubjects = 100
 
-/** Any member may write the record. */
-export function authorsIn(record: unknown): Authors {
-  const all = Object.entries(Object(record) as Readonly<Record<string, unknown>>).slice(0, mostSubjects)
+/** Parses the authors record leniently, because any member may write it. */
+export function parseAuthors(record: unknown): Authors {
+  const all = Object.entries(Object(record) as Readonly<Record<string, unknown>>).slice(0, maxSubjects)
   return new Map(
     all.flatMap(([name, agents]) =>
-      Array.isArray(agents) ? [[name, new Set(agents.filter((one) => typeof one === 'string'))] as const] : [],
+      Array.isArray(agents) ? [[name, new Set(agents.filter((agent) => typeof agent === 'string'))] as const] : [],
     ),
   )
 }
 
-/** Whether the memory names a subject about which others state the facts. */
+/** Reports whether the memory mentions a subject for which its author is not authorized. */
 export function isUnconfirmed(authors: Authors, memory: Memory & { readonly by: string }): boolean {
-  const strange = [...authors].filter(([, agents]) => !agents.has(memory.by))
-  if (strange.length === 0) return false
-  const words = new Set(plainWordsIn(`${memory.about} ${textOf(memory)}`).map(stemOf))
-  return strange.some(([name]) => plainWordsIn(name).every((word) => words.has(stemOf(word))))
+  const restricted = [...authors].filter(([, agents]) => !agents.has(memory.by))
+  if (restricted.length === 0) return false
+  const words = new Set(splitPlainWords(`${memory.about} ${memoryText(memory)}`).map(stemOf))
+  return restricted.some(([name]) => splitPlainWords(name).every((word) => words.has(stemOf(word))))
 }
 
-/** An identifier counts as its parts. */
-export function plainWordsIn(text: string): readonly string[] {
-  return wordsOf(text.replaceAll(/[^\p{L}\p{N}\p{M}]+/gu, ' '))
+/** Splits text into words. An identifier yields only its components. */
+export function splitPlainWords(text: string): readonly string[] {
+  return tokenize(text.replaceAll(/[^\p{L}\p{N}\p{M}]+/gu, ' '))
 }

@@ -1,22 +1,22 @@
-/** The common memory, for people and for agents that work from a shell. */
+/** CLI commands for the shared memory, used by operators and by agents that work from a shell. */
 import { writeFile } from 'node:fs/promises'
 import { pipeline } from 'node:stream/promises'
 import { countText } from '../../src/base/readable.ts'
-import { isObject, jsonIn, type Value } from '../../src/base/value.ts'
-import { additionsIn, linesOf } from './graph-file.ts'
-import { groupsOf } from '../../src/base/groups.ts'
-import { textOf } from './names.ts'
+import { isObject, tryParseJson, type Value } from '../../src/base/value.ts'
+import { parseGraphLine, toGraphLines } from './graph-file.ts'
+import { splitIntoRequests } from '../../src/base/groups.ts'
+import { memoryText } from './names.ts'
 import type { ShownMemory } from '../client/memory.ts'
 import type { ArgumentsOf } from '../../src/service/calls.ts'
 import { pagesOf, type AsTyped } from '../cli/client.ts'
-import { UsageError, numberOf, type Answer, type Call, type Command, type Options } from '../cli/command.ts'
+import { UsageError, integerOption, type CommandResult, type Call, type Command, type Options } from '../cli/command.ts'
 import { inputText } from '../cli/files.ts'
-import { timeOf } from '../cli/commands/entries.ts'
-import { unwritable } from '../cli/commands/lines.ts'
+import { parseDurationArgument } from '../cli/commands/entries.ts'
+import { unwritableFileError } from '../cli/commands/lines.ts'
 
 const about = { name: 'SUBJECT' } as const
 const file = { name: 'FILE', optional: true } as const
-const inSpace: Options = { space: { takes: 'SPACE', help: 'The memory of this space (memory).' } }
+const spaceOption: Options = { space: { takes: 'SPACE', help: 'The memory of this space (memory).' } }
 const reason: Options = { reason: { takes: 'TEXT', help: 'Why. It stays with the memory.' } }
 
 export const memoryCommands: readonly Command[] = [
@@ -31,7 +31,7 @@ export const memoryCommands: readonly Command[] = [
       key: { takes: 'NAME', help: 'Keep a JSON object under this name.' },
       ttl: { takes: 'TIME', help: 'Forget it after this time.' },
       ...reason,
-      ...inSpace,
+      ...spaceOption,
     },
     examples: [
       "skein memory add customers/bob 'prefers letters'",
@@ -44,14 +44,14 @@ export const memoryCommands: readonly Command[] = [
         about: subject,
         to,
         replaces,
-        ...(key === undefined ? { text } : { key, value: objectIn(text) }),
+        ...(key === undefined ? { text } : { key, value: parseObject(text) }),
       }
       const ttl = call.text('ttl')
-      const ttlMs = ttl === undefined ? undefined : timeOf(ttl, 's')
-      const { result, durable } = await change(call, { memories: [memory], reason: call.text('reason'), ttlMs })
+      const ttlMs = ttl === undefined ? undefined : parseDurationArgument(ttl, 's')
+      const { result, durable } = await changeMemories(call, { memories: [memory], reason: call.text('reason'), ttlMs })
       const [added] = result.memories
       const says = added?.isNew === false && key === undefined ? 'it was known already' : 'remembered'
-      const note = added?.isFound === false ? unfound : durable ? undefined : 'it is not on disk yet'
+      const note = added?.isFound === false ? notIndexedNote : durable ? undefined : 'it is not on disk yet'
       return { data: added, text: says, ...(note !== undefined && { note }) }
     },
   },
@@ -62,38 +62,38 @@ export const memoryCommands: readonly Command[] = [
     options: {
       about: { takes: 'SUBJECT', help: 'Only this subject, and those below it.' },
       limit: { takes: 'COUNT', help: 'How many to find (10).' },
-      ...inSpace,
+      ...spaceOption,
     },
     examples: ["skein memory search 'how do we write to bob?'"],
     async run(call) {
-      const [query, limit] = [call.args.join(' '), numberOf(call, 'limit')]
-      const found = await call
+      const [query, limit] = [call.args.join(' '), integerOption(call, 'limit')]
+      const response = await call
         .client()
         .call('searchMemories', { space: spaceOf(call), query, about: call.text('about'), limit })
-      const { memories, why, waiting = 0 } = found
+      const { memories, why, waiting = 0 } = response
       const note = waiting > 0 ? `${countText(waiting, 'memory waits', 'memories wait')} for a vector` : why
-      return { data: found, text: tableOf(memories), ...(note !== undefined && { note }) }
+      return { data: response, text: memoryTable(memories), ...(note !== undefined && { note }) }
     },
   },
   {
     name: 'memory list',
     says: 'list what agents remember about a subject',
     args: [{ ...about, optional: true }],
-    options: inSpace,
+    options: spaceOption,
     examples: ['skein memory list customers'],
     async run(call) {
-      const memories = await Array.fromAsync(rowsOf(call, call.args[0]))
-      return { data: { memories }, text: tableOf(memories) }
+      const memories = await Array.fromAsync(listMemories(call, call.args[0]))
+      return { data: { memories }, text: memoryTable(memories) }
     },
   },
   {
     name: 'memory remove',
     says: 'remove memories',
     args: [{ name: 'ID', many: true }],
-    options: { ...reason, ...inSpace },
+    options: { ...reason, ...spaceOption },
     examples: ["skein memory remove memory/customers/bob//profile --reason 'he asked us to'"],
     async run(call) {
-      const { result } = await change(call, { remove: call.args, reason: call.text('reason') })
+      const { result } = await changeMemories(call, { remove: call.args, reason: call.text('reason') })
       const count = result.removed.filter(({ wasThere }) => wasThere).length
       return {
         data: result,
@@ -106,11 +106,11 @@ export const memoryCommands: readonly Command[] = [
     name: 'memory embed',
     says: "compare meaning by this node's model",
     more: 'The first memory with a vector decides the model of a space. This command changes it. The node computes all vectors again, in the background. After an upgrade of all nodes from version 0.2, it renews the vectors, which then find more.',
-    options: inSpace,
+    options: spaceOption,
     examples: ['skein memory embed'],
     async run(call) {
-      const answer = await call.client().call('embedMemories', { space: spaceOf(call) })
-      return { data: answer, text: `the vectors of all memories are computed again with ${answer.model}` }
+      const response = await call.client().call('embedMemories', { space: spaceOf(call) })
+      return { data: response, text: `the vectors of all memories are computed again with ${response.model}` }
     },
   },
   {
@@ -118,7 +118,7 @@ export const memoryCommands: readonly Command[] = [
     says: 'add the memories of a file',
     more: 'Takes the file of the official memory server for MCP, and what `memory export` writes. Nothing is added twice.',
     args: [file],
-    options: inSpace,
+    options: spaceOption,
     examples: ['skein memory import memory.json'],
     run: importFile,
   },
@@ -127,31 +127,36 @@ export const memoryCommands: readonly Command[] = [
     says: 'write all memories to a file',
     more: 'The official memory server for MCP reads the file. Values that were set under a name, and all that expires, have lines of their own, which it skips.',
     args: [file],
-    options: inSpace,
+    options: spaceOption,
     examples: ['skein memory export memory.json'],
     run: exportFile,
   },
 ]
 
-const unfound = 'a search does not find it: the index of this node has no room for more memories of this writer'
+const notIndexedNote = 'a search does not find it: the index of this node has no room for more memories of this writer'
 const spaceOf = (call: Call): string => call.text('space') ?? 'memory'
 
-function change(call: Call, changes: Omit<AsTyped<ArgumentsOf<'changeMemories'>>, 'space'>) {
+function changeMemories(call: Call, changes: Omit<AsTyped<ArgumentsOf<'changeMemories'>>, 'space'>) {
   return call.client().call('changeMemories', { space: spaceOf(call), ...changes })
 }
 
-function objectIn(text: string): { readonly [name: string]: Value } {
-  const value = jsonIn(text)
+function parseObject(text: string): { readonly [name: string]: Value } {
+  const value = tryParseJson(text)
   if (isObject(value)) return value
   throw new UsageError('with --key, TEXT must be a JSON object')
 }
 
-function tableOf(memories: readonly ShownMemory[]): Exclude<Answer['text'], string> {
-  const rows = memories.map((one) => [one.about, textOf(one), one.by, { text: one.id, tone: 'dim' } as const])
+function memoryTable(memories: readonly ShownMemory[]): Exclude<CommandResult['text'], string> {
+  const rows = memories.map((memory) => [
+    memory.about,
+    memoryText(memory),
+    memory.by,
+    { text: memory.id, tone: 'dim' } as const,
+  ])
   return { columns: ['about', 'memory', 'by', 'id'], rows, none: 'nothing is known' }
 }
 
-async function* rowsOf(call: Call, subject?: string): AsyncGenerator<ShownMemory, void, void> {
+async function* listMemories(call: Call, subject?: string): AsyncGenerator<ShownMemory, void, void> {
   const pages = pagesOf(call.client(), 'memories', { space: spaceOf(call), about: subject, limit: 1_000 })
   for await (const { memories } of pages) {
     yield* memories
@@ -159,13 +164,15 @@ async function* rowsOf(call: Call, subject?: string): AsyncGenerator<ShownMemory
   }
 }
 
-/** The whole file is read before the first memory is written, so a wrong line changes nothing. */
-async function importFile(call: Call): Promise<Answer> {
+/**
+ * Imports memories from a file. The whole file is parsed before the first write, so an invalid line changes nothing.
+ */
+async function importFile(call: Call): Promise<CommandResult> {
   const text = await inputText(call.args[0])
-  const additions = text.split('\n').flatMap((line, at) => (line.trim() === '' ? [] : additionsOf(line, at + 1)))
+  const additions = text.split('\n').flatMap((line, at) => (line.trim() === '' ? [] : parseLine(line, at + 1)))
   let added = 0
-  for (const memories of groupsOf(additions)) {
-    const { result } = await change(call, { memories, reason: 'imported' })
+  for (const memories of splitIntoRequests(additions)) {
+    const { result } = await changeMemories(call, { memories, reason: 'imported' })
     added += result.memories.filter(({ isNew }) => isNew).length
     call.screen.progress(`${added} of ${additions.length}`)
   }
@@ -177,27 +184,28 @@ async function importFile(call: Call): Promise<Answer> {
   }
 }
 
-function additionsOf(line: string, number: number): NonNullable<ReturnType<typeof additionsIn>> {
-  const additions = additionsIn(jsonIn(line))
+function parseLine(line: string, lineNumber: number): NonNullable<ReturnType<typeof parseGraphLine>> {
+  const additions = parseGraphLine(tryParseJson(line))
   if (additions !== undefined) return additions
-  throw new UsageError(`line ${number} is no entity, relation or item of a memory. Nothing was imported.`)
+  throw new UsageError(`line ${lineNumber} is no entity, relation or item of a memory. Nothing was imported.`)
 }
 
-async function exportFile(call: Call): Promise<Answer | undefined> {
+async function exportFile(call: Call): Promise<CommandResult | undefined> {
   const lines: string[] = []
   let subject: ShownMemory[] = []
   let count = 0
-  const end = (): void => {
+  const flushSubject = (): void => {
     const [first] = subject
-    if (first !== undefined) lines.push(...linesOf(first.about, subject).map((line) => `${JSON.stringify(line)}\n`))
+    if (first !== undefined)
+      lines.push(...toGraphLines(first.about, subject).map((line) => `${JSON.stringify(line)}\n`))
     subject = []
   }
-  for await (const memory of rowsOf(call)) {
-    if (subject[0] !== undefined && subject[0].about !== memory.about) end()
+  for await (const memory of listMemories(call)) {
+    if (subject[0] !== undefined && subject[0].about !== memory.about) flushSubject()
     subject.push(memory)
     count++
   }
-  end()
+  flushSubject()
   const [name] = call.args
   if (name === undefined || name === '-') {
     await pipeline(
@@ -208,7 +216,7 @@ async function exportFile(call: Call): Promise<Answer | undefined> {
     return undefined
   }
   await writeFile(name, lines.join(''), { flag: 'wx', mode: 0o600 }).catch((error: unknown) => {
-    throw unwritable(error, name)
+    throw unwritableFileError(error, name)
   })
   return { data: { memories: count, file: name }, text: `${countText(count, 'memory', 'memories')} in ${name}` }
 }

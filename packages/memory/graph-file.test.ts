@@ -1,6 +1,6 @@
 /** A memory that was exported and imported is the same. */
 import { expect, test } from 'vitest'
-import { additionsIn, linesOf } from './graph-file.ts'
+import { parseGraphLine, toGraphLines } from './graph-file.ts'
 import { keyOfText } from './layout.ts'
 import { typeKey } from './names.ts'
 import type { Fields } from '../../src/base/value.ts'
@@ -15,8 +15,8 @@ test.each<[string, string, Fields]>([
   ['a type with more', typeKey, { type: 'person', age: 7 }],
   ['a value', 'profile', { language: 'en' }],
 ])('%s comes back under its key', (_, key, value) => {
-  const lines = linesOf('ada', [{ key, value }])
-  const back = lines.flatMap((line) => additionsIn(JSON.parse(JSON.stringify(line))) ?? [])
+  const lines = toGraphLines('ada', [{ key, value }])
+  const back = lines.flatMap((line) => parseGraphLine(JSON.parse(JSON.stringify(line))) ?? [])
   const found = back.map((one) =>
     'key' in one
       ? { key: one.key, value: one.value }
@@ -27,24 +27,26 @@ test.each<[string, string, Fields]>([
 
 test('a memory that expires comes back with its time, and a fact as a fact', () => {
   const fact = { key: keyOfText('works at', 'acme'), value: { text: 'works at', to: 'acme' }, expires: 7 }
-  const back = linesOf('ada', [fact, { key: 'profile', value: { language: 'en' }, expires: 8 }]).flatMap(additionsIn)
+  const back = toGraphLines('ada', [fact, { key: 'profile', value: { language: 'en' }, expires: 8 }]).flatMap(
+    parseGraphLine,
+  )
   expect(back).toEqual([
     { about: 'ada', text: 'works at', to: 'acme', expires: 7 },
     { about: 'ada', key: 'profile', value: { language: 'en' }, expires: 8 },
   ])
-  expect(additionsIn({ type: 'item', about: 'ada', key: 'k', value: {}, expires: 'soon' })).toBeUndefined()
+  expect(parseGraphLine({ type: 'item', about: 'ada', key: 'k', value: {}, expires: 'soon' })).toBeUndefined()
 })
 
 test('an empty observation is left out, and a line without a subject is refused before anything is written', () => {
   const entity = { type: 'entity', name: 'ada', entityType: '', observations: ['', ' ', 'likes tea'] }
-  expect(additionsIn(entity)).toMatchObject([{ key: typeKey }, { text: 'likes tea' }])
+  expect(parseGraphLine(entity)).toMatchObject([{ key: typeKey }, { text: 'likes tea' }])
   const relation = { type: 'relation', from: 'ada', to: 'acme', relationType: 'works at' }
   for (const line of [
     { ...entity, name: '' },
     { ...relation, from: '' },
     { ...relation, relationType: ' ' },
   ]) {
-    expect(additionsIn(line)).toBeUndefined()
+    expect(parseGraphLine(line)).toBeUndefined()
   }
-  expect(additionsIn({ type: 'item', about: 'a', key: 'k', value: [1] })).toBeUndefined()
+  expect(parseGraphLine({ type: 'item', about: 'a', key: 'k', value: [1] })).toBeUndefined()
 })

@@ -7,7 +7,7 @@ import { served, temporary, type Ask } from '../../test/support/service/http/ser
 import { SpaceHandle } from '../../src/node/api/space-handle.ts'
 import { openNode } from '../../src/node/open/open.ts'
 import { entryOf, keyOfText, memoryRecord } from './layout.ts'
-import { modelEntry, storedVector } from './stored-vector.ts'
+import { modelEntry, encodeEmbedding } from './stored-vector.ts'
 import { TokenStore } from '../../src/service/tokens.ts'
 
 type Row = Readonly<Record<string, unknown>>
@@ -24,7 +24,7 @@ test('a vector of another length does not keep those of the space from being com
   const text = 'a strange tea'
   const id = entryOf('a', keyOfText(text))
   // Another node has a newer edition of the model.
-  const vector = storedVector('one', `a ${text}`, Int8Array.of(1, 2, 3, 4, 5))
+  const vector = encodeEmbedding('one', `a ${text}`, Int8Array.of(1, 2, 3, 4, 5))
   space.record(id).set({ ...memoryRecord({ about: 'a', key: keyOfText(text), value: { text } }), vector })
   await it.ask('POST', '/v1/memory/memory', { body: { memories: [{ about: 'b', text: 'likes coffee' }] } })
   await expect.poll(() => found(it.ask, 'beverage')).not.toEqual([])

@@ -1,7 +1,7 @@
 /** Names, keys and records of memories. */
 import { expect, test } from 'vitest'
-import { entryOf, indexed, keyOfText, memoryIn, prefixOf, memoryRecord } from './layout.ts'
-import { labelsOf, nameOf, textOf } from './names.ts'
+import { entryOf, toIndexedMemory, keyOfText, memoryIn, prefixOf, memoryRecord } from './layout.ts'
+import { subjectLabels, subjectName, memoryText } from './names.ts'
 
 test.each([
   [['customers', 'bob'], 'customers/bob'],
@@ -10,8 +10,8 @@ test.each([
   [['https:', '', 'example.com'], 'https://example.com'],
   [['%25/', '100%'], '%25%2F/100%'],
 ])('the name of %j is %s, and no other', (labels, name) => {
-  expect(nameOf(labels)).toBe(name)
-  expect(labelsOf(name)).toEqual(labels)
+  expect(subjectName(labels)).toBe(name)
+  expect(subjectLabels(name)).toEqual(labels)
 })
 
 test('random texts are names of one subject each', () => {
@@ -20,8 +20,8 @@ test('random texts are names of one subject each', () => {
   const parts = ['%', '2F', '25', '/', 'a', '%2F', '%252F']
   for (let round = 0; round < 2_000; round++) {
     const text = Array.from({ length: random(8) }, () => parts[random(parts.length)]).join('')
-    expect(nameOf(labelsOf(text))).toBe(text)
-    expect(labelsOf(nameOf([text, 'x']))).toEqual([text, 'x'])
+    expect(subjectName(subjectLabels(text))).toBe(text)
+    expect(subjectLabels(subjectName([text, 'x']))).toEqual([text, 'x'])
   }
 })
 
@@ -50,7 +50,7 @@ test('a record reads as the memory that was written, and as nothing once it was 
   expect(memoryIn('memory/evil//k', memoryRecord(memory))).toBeUndefined()
   for (const other of [undefined, null, 7, {}, { path: ['a', 1], value: {} }, { path: ['a', 'b'], value: [] }]) {
     expect(memoryIn('k', other)).toBeUndefined()
-    expect(indexed('k', other)).toEqual({ key: 'k', removed: true })
+    expect(toIndexedMemory('k', other)).toEqual({ key: 'k', removed: true })
   }
 })
 
@@ -65,5 +65,5 @@ test.each([
   [{ text: 'a', priority: 2 }, 'k: {"text":"a","priority":2}'],
   [{ language: 'en' }, 'k: {"language":"en"}'],
 ])('%j reads as %s', (value, text) => {
-  expect(textOf({ key: 'k', value })).toBe(text)
+  expect(memoryText({ key: 'k', value })).toBe(text)
 })

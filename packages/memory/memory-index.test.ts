@@ -1,9 +1,9 @@
 /** The index of memories, compared with a scan over all of them. */
 import { expect, test } from 'vitest'
 import { prng } from '../../src/base/prng.ts'
-import { MemoryIndex, SharedRoom, type MemoryChange } from './memory-index.ts'
-import { packed } from './vectors.ts'
-import { stemOf, wordsOf } from './words.ts'
+import { MemoryIndex, IndexQuota, type MemoryChange } from './memory-index.ts'
+import { quantize } from './vectors.ts'
+import { stemOf, tokenize } from './words.ts'
 
 function indexOf(texts: Readonly<Record<string, string>>): MemoryIndex {
   const index = new MemoryIndex()
@@ -56,14 +56,14 @@ test('hostile queries and texts are harmless', () => {
 
 test('an entry that may not be read takes no place of another', () => {
   const index = new MemoryIndex()
-  const vector = packed([1, 0, 0, 1])
+  const vector = quantize([1, 0, 0, 1])
   for (let at = 0; at < 3_000; at++) {
     index.change({ key: `hidden/${at}`, text: 'likes tea' })
     index.setVector(`hidden/${at}`, vector)
   }
   index.change({ key: 'open/a', text: 'likes tea, but seldom and only in the late afternoon' })
   index.change({ key: 'open/b', text: 'prefers infusions' })
-  index.setVector('open/b', packed([0.1, 1, 0, 1]))
+  index.setVector('open/b', quantize([0.1, 1, 0, 1]))
   const mayRead = (key: string): boolean => key.startsWith('open/')
   expect(index.search('tea', { limit: 1, mayRead })).toEqual([{ key: 'open/a', score: 1 }])
   expect(index.search('tea', { limit: 2, mayRead, vector }).map(({ key }) => key)).toEqual(['open/a', 'open/b'])
@@ -80,7 +80,7 @@ test('what may not be read changes no score', () => {
 })
 
 test('writers of endless words share one room, in which there is always some for another', () => {
-  const room = new SharedRoom(2_000_000)
+  const room = new IndexQuota(2_000_000)
   const indexes = [new MemoryIndex(room), new MemoryIndex(room)] as const
   const words = (at: number): string => Array.from({ length: 1_000 }, (_, next) => `x${at}y${next}`).join(' ')
   for (let at = 0; at < 200; at++) indexes[at % 2]!.change({ key: `evil/${at}`, text: words(at), by: `evil ${at % 5}` })
@@ -115,11 +115,11 @@ test('facts about a subject that the question names come first, unless its name 
 
 test('the nearest vectors are found, and not those of texts that changed or left', () => {
   const index = indexOf({ a: 'one', b: 'two', c: 'three', d: 'four' })
-  const search = (): string[] => index.search('five', { limit: 3, vector: packed([1, 0.1]) }).map(({ key }) => key)
-  index.setVector('a', packed([1, 0]))
-  index.setVector('b', packed([1, 1]))
-  index.setVector('c', packed([0.1, 1]))
-  index.setVector('d', packed([1, 2, 3]))
+  const search = (): string[] => index.search('five', { limit: 3, vector: quantize([1, 0.1]) }).map(({ key }) => key)
+  index.setVector('a', quantize([1, 0]))
+  index.setVector('b', quantize([1, 1]))
+  index.setVector('c', quantize([0.1, 1]))
+  index.setVector('d', quantize([1, 2, 3]))
   expect(search()).toEqual(['a', 'b', 'c'])
   index.change({ key: 'a', text: 'six' })
   index.change({ key: 'b', removed: true })
@@ -128,9 +128,9 @@ test('the nearest vectors are found, and not those of texts that changed or left
 
 /** The keys of the texts that have one of the words, or a longer one. */
 function scan(texts: ReadonlyMap<string, string>, query: string): string[] {
-  const asked = wordsOf(query)
+  const asked = tokenize(query)
   const fits = (word: string): boolean => asked.some((one) => stemOf(word) === stemOf(one) || word.includes(one))
-  return [...texts].filter(([, text]) => wordsOf(text).some(fits)).map(([key]) => key)
+  return [...texts].filter(([, text]) => tokenize(text).some(fits)).map(([key]) => key)
 }
 
 test.each([1, 2, 3])(

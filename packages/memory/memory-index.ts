@@ -1,105 +1,116 @@
-/** Finds the memories of a space, by their words and by the vectors of their meaning. Nothing here knows what a memory is. */
+/**
+ * Hybrid search index for the memories of a space, combining BM25 word scores with embedding similarity. It works on
+ * keys and texts, and does not know the record format.
+ */
 import { compareUtf8 } from '../../src/base/bytes.ts'
-import { plainWordsIn, type Authors } from './authors.ts'
-import { top, type Better, type RankedText, type Wanted } from './rank.ts'
+import { splitPlainWords, type Authors } from './authors.ts'
+import { topScores, type TieBreaker, type RankedText, type TextFilter } from './rank.ts'
 import { VectorIndex } from './vectors.ts'
-import { commonWords, queryWords, textCharacters, WordIndex, wordsOf } from './words.ts'
+import { stopWords, maxQueryWords, maxTextCharacters, WordIndex, tokenize } from './words.ts'
 
 export type MemoryChange =
-  /** `to`: the subject to which a relation leads. */
+  /** `to` is the target subject of a relation. */
   | {
       readonly key: string
       readonly text: string
       readonly to?: string | undefined
       /** The name of the subject. */
       readonly name?: string | undefined
-      /** The writer. Each one has a share of the room. */
+      /** The writer. Each writer has a share of the index capacity. */
       readonly by?: string | undefined
     }
   | { readonly key: string; readonly removed: true }
 
 export interface FoundMemory {
   readonly key: string
-  /** From 0 to 1. Only scores of one answer can be compared. */
+  /** From 0 to 1. Scores are comparable only within one result. */
   readonly score: number
 }
 
 interface SearchOptions {
   readonly limit: number
-  /** Entries for which this is false are not found, and take no place of others. */
+  /** Entries for which this returns false are excluded, and do not count toward the limit. */
   readonly mayRead?: (key: string) => boolean
-  /** The vector of the query. Without one, only words are compared. */
+  /** The embedding of the query. Without it, only words are compared. */
   readonly vector?: Int8Array
-  /** Facts of others about these subjects come last. */
+  /** Facts about these subjects by unauthorized authors are ranked last. */
   readonly authors?: Authors
 }
 
-/** So many texts that the words find are compared by meaning too, even if they are not among the nearest. */
-const joined = 50
-/** Of the best score. A guess: a text with less fits another question. */
-const leastOfOthers = 0.01
-/** The score for a text whose subject the query names: that of a very rare word. docs/internals/decisions/recall.md has the measurements. */
-const namedScore = 8
-/** Further words of a name do not count. A guess. */
-const nameWords = 4
-/** A guess: fewer removed texts are not worth a new index. */
-const leastRemoved = 1_000
+/**
+ * This many of the best word matches are also scored by embedding, even if they are not among the nearest neighbours.
+ */
+const wordCandidates = 50
+/**
+ * Minimum score of a text promoted for writer diversity, as a fraction of the best score. Untuned: a text below it is
+ * about something else.
+ */
+const minDiversityScore = 0.01
+/**
+ * Bonus for a text whose subject the query names, equal to the score of a very rare word. See
+ * docs/internals/decisions/recall.md for the measurements.
+ */
+const subjectBonus = 8
+/** Further words of a subject's name are ignored. Untuned. */
+const maxNameWords = 4
+/** Fewer removed texts than this do not justify a rebuild. Untuned. */
+const minRemovedForRebuild = 1_000
 
-/** Further lines of a file are not found, because every edit at its beginning moves all of them. A guess. */
-const fileLines = 5_000
+/** Further lines of a file are not indexed, because every edit near its beginning renumbers all of them. Untuned. */
+const maxFileLines = 5_000
 
 /**
- * The bytes of memory for the words of several indexes. A writer gets more only while it holds less than what is free. So one takes half at most,
- * two a third each, and there is always room for another.
+ * A memory quota shared by the word indexes of several spaces. A writer may allocate only while it holds less than what
+ * is free. One writer thus takes at most half, two take a third each, and capacity always remains for another.
  */
-export class SharedRoom {
+export class IndexQuota {
   #freeBytes: number
-  readonly #held = new Map<string, number>()
+  readonly #bytesByWriter = new Map<string, number>()
 
   constructor(bytes: number) {
     this.#freeBytes = bytes
   }
 
   isFor(writer: string): boolean {
-    return (this.#held.get(writer) ?? 0) < this.#freeBytes
+    return (this.#bytesByWriter.get(writer) ?? 0) < this.#freeBytes
   }
 
-  /** Takes bytes, or gives them back if they are negative. */
+  /** Charges `bytes` to the writer. A negative amount releases them. */
   take(writer: string, bytes: number): void {
     this.#freeBytes -= bytes
-    const held = (this.#held.get(writer) ?? 0) + bytes
-    if (held === 0) this.#held.delete(writer)
-    else this.#held.set(writer, held)
+    const total = (this.#bytesByWriter.get(writer) ?? 0) + bytes
+    if (total === 0) this.#bytesByWriter.delete(writer)
+    else this.#bytesByWriter.set(writer, total)
   }
 }
 
 export class MemoryIndex {
   readonly #words = new WordIndex()
-  readonly #room: SharedRoom
-  /** A text found no room, although its writer holds more for removed texts than for others. */
-  #lacksRoom = false
+  readonly #quota: IndexQuota
+  /** Set when a text was rejected for lack of quota although most of its writer's usage is for removed texts. */
+  #needsRebuild = false
   #vectors: VectorIndex | undefined
-  /** By number. Empty once the text was removed. */
+  /** Keys by text number. The key of a removed text is empty. */
   readonly #keys: string[] = []
   readonly #numbers = new Map<string, number>()
-  /** The numbers of relations, by the subject to which they lead. */
+  /** Text numbers of relations, by target subject. */
   readonly #relations = new Map<string, number[]>()
-  /** The numbers of the texts about a subject, by the words of its name. */
+  /** Text numbers by subject, keyed by the words of the subject's name. */
   readonly #subjects = new Map<string, number[]>()
   readonly #files = new Map<string, readonly string[]>()
-  /** By number of a text: its writer, and the bytes that it takes. */
+  /** The writer and size of each text, by text number. */
   readonly #shares: { readonly by: string; readonly bytes: number }[] = []
-  /** By writer: the bytes of all texts, and of those among them that were removed and take memory until there is a new index. */
+  /** Bytes per writer: in total, and for removed texts, which occupy memory until the index is rebuilt. */
   readonly #used = new Map<string, { all: number; removed: number }>()
-  readonly #isBetter: Better = (at, other) => compareUtf8(this.#keys[at]!, this.#keys[other]!) < 0
+  readonly #isBetter: TieBreaker = (at, other) => compareUtf8(this.#keys[at]!, this.#keys[other]!) < 0
 
-  constructor(room: SharedRoom = new SharedRoom(Infinity)) {
-    this.#room = room
+  constructor(quota: IndexQuota = new IndexQuota(Infinity)) {
+    this.#quota = quota
   }
 
-  /** Gives the room back. The index is not used any more. */
+  /** Releases the quota. The index must not be used afterwards. */
   end(): void {
-    for (const [by, { all }] of this.#used) this.#room.take(by, -all)
+    for (const [by, { all }] of this.#used) this.#quota.take(by, -all)
     this.#used.clear()
   }
 
@@ -108,22 +119,25 @@ export class MemoryIndex {
     return this.#words.count
   }
 
-  /** Writers whose further texts find no room. */
+  /** The writers that have exhausted their quota. */
   get full(): string[] {
-    return [...this.#used.keys()].filter((by) => !this.#room.isFor(by))
+    return [...this.#used.keys()].filter((by) => !this.#quota.isFor(by))
   }
 
   has(key: string): boolean {
     return this.#numbers.has(key)
   }
 
-  /** More than a third are removed texts, which take time and memory. A new index of the same memories would be smaller. */
+  /**
+   * Whether a rebuild is worthwhile: more than a third of the texts are removed ones, which cost time and memory, or
+   * they block a writer's quota.
+   */
   get isWasteful(): boolean {
     const removed = this.#keys.length - this.count
-    return this.#lacksRoom || (removed > leastRemoved && removed > this.count / 2)
+    return this.#needsRebuild || (removed > minRemovedForRebuild && removed > this.count / 2)
   }
 
-  /** A text that replaces another one has no vector until it gets a new one. */
+  /** Adds, replaces or removes a text. A replaced text has no embedding until `setVector` is called again. */
   change(change: MemoryChange): void {
     const before = this.#numbers.get(change.key)
     if (before !== undefined) {
@@ -134,11 +148,11 @@ export class MemoryIndex {
       const { by, bytes } = this.#shares[before]!
       this.#used.get(by)!.removed += bytes
     }
-    if (!('text' in change) || !this.#hasRoom(change.by)) return
+    if (!('text' in change) || !this.#hasQuota(change.by)) return
     const { key, text, to = '', by = '', name = '' } = change
     const at = this.#keys.length
     add(this.#relations, to, at)
-    add(this.#subjects, plainWords(name).slice(0, nameWords).join(' '), at)
+    add(this.#subjects, plainWords(name).slice(0, maxNameWords).join(' '), at)
     this.#keys.push(key)
     this.#numbers.set(key, at)
     const bytes = key.length + text.length + to.length + this.#words.add(at, text)
@@ -146,20 +160,20 @@ export class MemoryIndex {
     const used = this.#used.get(by)
     if (used === undefined) this.#used.set(by, { all: bytes, removed: 0 })
     else used.all += bytes
-    this.#room.take(by, bytes)
+    this.#quota.take(by, bytes)
   }
 
-  #hasRoom(by: string = ''): boolean {
-    if (this.#room.isFor(by)) return true
+  #hasQuota(by: string = ''): boolean {
+    if (this.#quota.isFor(by)) return true
     const used = this.#used.get(by)
-    this.#lacksRoom ||= used !== undefined && used.removed > used.all / 2
+    this.#needsRebuild ||= used !== undefined && used.removed > used.all / 2
     return false
   }
 
-  /** Each line is found by itself, as `KEY#NUMBER`. */
-  changeFile(key: string, all: readonly string[], by?: string): void {
+  /** Indexes each line of a file separately, as `KEY#NUMBER`. */
+  changeFile(key: string, allLines: readonly string[], by?: string): void {
     const before = this.#files.get(key) ?? []
-    const lines = this.#hasRoom(by) ? all.slice(0, fileLines) : []
+    const lines = this.#hasQuota(by) ? allLines.slice(0, maxFileLines) : []
     this.#files.set(key, lines)
     for (let at = 0; at < Math.max(before.length, lines.length); at++) {
       if (lines[at] === before[at]) continue
@@ -169,13 +183,13 @@ export class MemoryIndex {
     }
   }
 
-  /** The keys of the relations that lead to a subject, in order. */
+  /** Returns the sorted keys of the relations that point to a subject. */
   relationsTo(subject: string): string[] {
     const all = (this.#relations.get(subject) ?? []).map((at) => this.#keys[at]!)
     return all.filter((key) => key !== '').sort(compareUtf8)
   }
 
-  /** All vectors must have as many dimensions as the first one. */
+  /** Sets the embedding of a text. All embeddings must have as many dimensions as the first. */
   setVector(key: string, vector: Int8Array): void {
     const at = this.#numbers.get(key)
     if (at === undefined) return
@@ -183,94 +197,107 @@ export class MemoryIndex {
     this.#vectors.set(at, vector)
   }
 
-  /** The subjects that a query names, of those about which there is something to read. */
-  #named(query: string, mayRead: (key: string) => boolean = () => true): readonly string[] {
-    const isThere = (at: number): boolean => this.#keys[at] !== '' && mayRead(this.#keys[at]!)
-    const words = plainWords(query).slice(0, queryWords)
+  /** Returns the subjects that a query names and about which the caller may read at least one text. */
+  #namedSubjects(query: string, mayRead: (key: string) => boolean = () => true): readonly string[] {
+    const isVisible = (at: number): boolean => this.#keys[at] !== '' && mayRead(this.#keys[at]!)
+    const words = plainWords(query).slice(0, maxQueryWords)
     const names = words.flatMap((_, at) =>
-      words.slice(at, at + nameWords).map((_, more) => words.slice(at, at + more + 1)),
+      words.slice(at, at + maxNameWords).map((_, more) => words.slice(at, at + more + 1)),
     )
-    const telling = names.filter((name) => !name.every((word) => commonWords.has(word))).map((name) => name.join(' '))
-    return [...new Set(telling)].filter((name) => this.#subjects.get(name)?.some(isThere))
+    const distinctive = names.filter((name) => !name.every((word) => stopWords.has(word))).map((name) => name.join(' '))
+    return [...new Set(distinctive)].filter((name) => this.#subjects.get(name)?.some(isVisible))
   }
 
-  /** The query without the names of its subjects: that is the question about them. */
+  /** Removes the subjects' names from a query, leaving what is being asked about them. */
   withoutNames(query: string, mayRead?: (key: string) => boolean): string {
-    const named = new Set(this.#named(query, mayRead).flatMap((name) => name.split(' ')))
+    const named = new Set(this.#namedSubjects(query, mayRead).flatMap((name) => name.split(' ')))
     if (named.size === 0) return query
     const rest = query
-      .slice(0, textCharacters)
-      .replaceAll(/[\p{L}\p{N}]+/gu, (one) => (wordsOf(one).every((word) => named.has(word)) ? '' : one))
-    return wordsOf(rest).length === 0 ? query : rest
+      .slice(0, maxTextCharacters)
+      .replaceAll(/[\p{L}\p{N}]+/gu, (token) => (tokenize(token).every((word) => named.has(word)) ? '' : token))
+    return tokenize(rest).length === 0 ? query : rest
   }
 
   search(query: string, { limit, mayRead, vector, authors }: SearchOptions): FoundMemory[] {
     const keys = this.#keys
     const readable = mayRead && Uint8Array.from(keys, (key) => (key !== '' && mayRead(key) ? 1 : 0))
-    const isWanted: Wanted | undefined = readable && ((at) => readable[at] === 1)
-    // How rare a word is follows from the wanted texts alone. So a crowd of others cannot make it a common one.
-    const scored = (isMeant: Wanted | undefined): Float64Array => {
-      const words = this.#words.scores(query, isMeant)
-      for (const name of this.#named(query, mayRead))
-        for (const at of this.#subjects.get(name)!) if (words[at] !== 0) words[at]! += namedScore
+    const filter: TextFilter | undefined = readable && ((at) => readable[at] === 1)
+    // Word rarity is computed over the filtered texts only, so a flood of other texts cannot make a word common.
+    const scoreWords = (include: TextFilter | undefined): Float64Array => {
+      const words = this.#words.scores(query, include)
+      for (const name of this.#namedSubjects(query, mayRead))
+        for (const at of this.#subjects.get(name)!) if (words[at] !== 0) words[at]! += subjectBonus
       return words
     }
-    const best = (isMeant: Wanted | undefined): readonly RankedText[] => {
-      const words = scored(isMeant)
-      const byWords = top(words.length, words, Math.max(limit, joined), isMeant ?? all, this.#isBetter)
-      const found = vector === undefined ? byWords : this.#joined(words, byWords, vector, limit, isMeant)
-      return this.#withOthers(found.slice(0, limit), limit, isMeant, scored)
+    const best = (include: TextFilter | undefined): readonly RankedText[] => {
+      const words = scoreWords(include)
+      const byWords = topScores(
+        words.length,
+        words,
+        Math.max(limit, wordCandidates),
+        include ?? acceptAll,
+        this.#isBetter,
+      )
+      const ranked = vector === undefined ? byWords : this.#combineScores(words, byWords, vector, limit, include)
+      return this.#diversify(ranked.slice(0, limit), limit, include, scoreWords)
     }
-    const doubted = this.#unconfirmed(authors)
-    const isFirm: Wanted = (at) => !doubted.has(at) && isWanted?.(at) !== false
-    const firm = best(doubted.size === 0 ? isWanted : isFirm)
-    const others = firm.length === limit ? [] : best((at) => doubted.has(at) && isWanted?.(at) !== false)
-    const shown = doubted.size === 0 ? firm : [...firm, ...others].slice(0, limit)
-    const most = Math.max(1e-9, shown[0]?.[1] ?? 0)
-    return shown.map(([at, score]) => ({ key: keys[at]!, score: Math.min(1, Math.max(0, score / most)) }))
+    const unconfirmed = this.#unconfirmed(authors)
+    const isConfirmed: TextFilter = (at) => !unconfirmed.has(at) && filter?.(at) !== false
+    const confirmed = best(unconfirmed.size === 0 ? filter : isConfirmed)
+    const others = confirmed.length === limit ? [] : best((at) => unconfirmed.has(at) && filter?.(at) !== false)
+    const results = unconfirmed.size === 0 ? confirmed : [...confirmed, ...others].slice(0, limit)
+    const bestScore = Math.max(1e-9, results[0]?.[1] ?? 0)
+    return results.map(([at, score]) => ({ key: keys[at]!, score: Math.min(1, Math.max(0, score / bestScore)) }))
   }
 
-  /** The texts that name a subject, by writers who may not state facts about it. */
+  /** Returns the texts that mention a subject for which their writer is not authorized. */
   #unconfirmed(authors: Authors = new Map()): ReadonlySet<number> {
-    const found = new Set<number>()
+    const unconfirmed = new Set<number>()
     for (const [name, agents] of authors)
-      for (const at of this.#words.having(plainWordsIn(name))) if (!agents.has(this.#shares[at]!.by)) found.add(at)
-    return found
+      for (const at of this.#words.having(splitPlainWords(name)))
+        if (!agents.has(this.#shares[at]!.by)) unconfirmed.add(at)
+    return unconfirmed
   }
 
-  /** Any writer can repeat a question in many texts. So one that has more than half of the places gives some to others, if their texts fit as well. */
-  #withOthers(
-    found: readonly RankedText[],
+  /**
+   * Diversifies the results by writer, because any writer can repeat a query in many texts. A writer with more than
+   * half of the results cedes some to other writers whose texts also match.
+   */
+  #diversify(
+    ranked: readonly RankedText[],
     limit: number,
-    isWanted: Wanted = all,
-    scored: (isMeant: Wanted) => Float64Array,
+    filter: TextFilter = acceptAll,
+    scoreWords: (include: TextFilter) => Float64Array,
   ): readonly RankedText[] {
-    if (this.#used.size < 2) return found
-    const byWriter = Map.groupBy(found, ([at]) => this.#shares[at]!.by)
+    if (this.#used.size < 2) return ranked
+    const byWriter = Map.groupBy(ranked, ([at]) => this.#shares[at]!.by)
     const [writer, own = []] = [...byWriter].find(([, texts]) => texts.length > limit / 2) ?? []
-    if (writer === undefined) return found
-    const isOther: Wanted = (at) => this.#shares[at]!.by !== writer && isWanted(at)
-    const least = (found[0]?.[1] ?? 0) * leastOfOthers
-    const words = scored(isOther)
-    const others = top(words.length, words, Math.floor(limit / 2), isOther, this.#isBetter)
-    const fitting = others.filter(([at, score]) => score >= least && !found.some(([one]) => one === at))
-    const left = new Set(
-      own.slice(0, Math.max(Math.ceil(limit / 2), limit - fitting.length - (found.length - own.length))),
+    if (writer === undefined) return ranked
+    const isOther: TextFilter = (at) => this.#shares[at]!.by !== writer && filter(at)
+    const minScore = (ranked[0]?.[1] ?? 0) * minDiversityScore
+    const words = scoreWords(isOther)
+    const others = topScores(words.length, words, Math.floor(limit / 2), isOther, this.#isBetter)
+    const promoted = others.filter(([at, score]) => score >= minScore && !ranked.some(([rankedAt]) => rankedAt === at))
+    const retainedOwn = new Set(
+      own.slice(0, Math.max(Math.ceil(limit / 2), limit - promoted.length - (ranked.length - own.length))),
     )
-    const kept = found.filter((one) => left.has(one) || !own.includes(one))
-    return [...kept, ...fitting].sort(([, a], [, b]) => b - a).slice(0, limit)
+    const retained = ranked.filter((result) => retainedOwn.has(result) || !own.includes(result))
+    return [...retained, ...promoted].sort(([, a], [, b]) => b - a).slice(0, limit)
   }
 
-  /** Both scores say how rare it is that a text fits so well by chance, so they are added. Best first. */
-  #joined(
+  /**
+   * Combines word and embedding scores, best first. Both measure how unlikely so good a match is by chance, so they are
+   * added.
+   */
+  #combineScores(
     words: Float64Array,
     byWords: readonly RankedText[],
     vector: Int8Array,
     limit: number,
-    isWanted: Wanted = all,
+    filter: TextFilter = acceptAll,
   ): readonly RankedText[] {
     const others = byWords.map(([at]) => at)
-    const near = this.#vectors?.near(vector, limit, isWanted, others) ?? []
+    const near = this.#vectors?.near(vector, limit, filter, others) ?? []
     if (near.length === 0) return byWords
     return near
       .map(([at, score]): RankedText => [at, score + words[at]!])
@@ -278,9 +305,9 @@ export class MemoryIndex {
   }
 }
 
-/** An identifier counts as its parts. */
+/** Splits text into words. An identifier yields only its components. */
 function plainWords(text: string): string[] {
-  return wordsOf(text.slice(0, textCharacters).replaceAll(/[^\p{L}\p{N}\p{M}]+/gu, ' '))
+  return tokenize(text.slice(0, maxTextCharacters).replaceAll(/[^\p{L}\p{N}\p{M}]+/gu, ' '))
 }
 
 function add(lists: Map<string, number[]>, name: string, at: number): void {
@@ -289,4 +316,4 @@ function add(lists: Map<string, number[]>, name: string, at: number): void {
   else if (name !== '') lists.set(name, [at])
 }
 
-const all: Wanted = () => true
+const acceptAll: TextFilter = () => true

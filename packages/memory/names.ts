@@ -1,4 +1,7 @@
-/** A memory and its text. Nothing here needs Node.js, because the console uses it. */
+/**
+ * The memory type, subject names, and a memory's text form. The console imports this file, so it must not depend on
+ * Node.js.
+ */
 import type { Fields } from '../../src/base/value.ts'
 
 export interface Memory {
@@ -12,29 +15,30 @@ export interface Memory {
   readonly replaces?: string
 }
 
-/** The key of the type of an entity. It stands before the facts, whose keys are digests. */
+/** The key that holds an entity's type. It sorts before the facts, whose keys are digests. */
 export const typeKey = '$type'
 
 /**
- * A subject is a list of labels, such as `['customers', 'bob']`, which LangGraph calls a namespace. Its name is `customers/bob`. A slash inside a label is
- * written `%2F`, and a label that has `%2F` itself gets one more `25`. So every text is the name of exactly one subject.
+ * Splits a subject's name into its labels. A subject is a list of labels such as `['customers', 'bob']` (a namespace in
+ * LangGraph), whose name is `customers/bob`. A slash inside a label is escaped as `%2F`, and a literal `%2F` gets an
+ * additional `25`, so every string names exactly one subject.
  */
-export function labelsOf(name: string): string[] {
+export function subjectLabels(name: string): string[] {
   return name
     .split('/')
     .map((label) => label.replaceAll(/%((?:25)*)2F/g, (_, more: string) => (more === '' ? '/' : `%${more.slice(2)}2F`)))
 }
 
-export function nameOf(labels: readonly string[]): string {
+export function subjectName(labels: readonly string[]): string {
   return labels
     .map((label) =>
-      label.replaceAll(/\/|%((?:25)*)2F/g, (found, more: string) => (found === '/' ? '%2F' : `%25${more}2F`)),
+      label.replaceAll(/\/|%((?:25)*)2F/g, (match, more: string) => (match === '/' ? '%2F' : `%25${more}2F`)),
     )
     .join('/')
 }
 
-/** How a memory reads as a sentence. One that is more than a text begins with its key. */
-export function textOf({ key, value }: Pick<Memory, 'key' | 'value'>): string {
+/** Renders a memory as a sentence. A value that is more than a text is prefixed with its key. */
+export function memoryText({ key, value }: Pick<Memory, 'key' | 'value'>): string {
   if (key === typeKey && typeof value['type'] === 'string') return value['type']
   const { text, to, ...others } = value
   if (typeof text !== 'string' || Object.keys(others).length > 0) return `${key}: ${JSON.stringify(value)}`

@@ -1,29 +1,35 @@
-/** Puts the newest of the memories first that say nearly the same about one subject, such as `lives in Lima` and `lives in Oslo`. */
-import { textOf, type Memory } from './names.ts'
-import { wordsOf } from './words.ts'
+/**
+ * Reorders near-duplicate memories about one subject, such as `lives in Lima` and `lives in Oslo`, so that the newest
+ * comes first.
+ */
+import { memoryText, type Memory } from './names.ts'
+import { tokenize } from './words.ts'
 
-/** The part of their words that two such texts share. Measured on 75 pairs that contradict, and on 600 that do not: it sees 65 and 6 of them. */
-const leastShared = 0.4
+/**
+ * Minimum Jaccard similarity of the words of near-duplicates. Measured: it matches 65 of 75 contradictory pairs, and 6
+ * of 600 other pairs.
+ */
+const minSimilarity = 0.4
 
-interface Dated extends Pick<Memory, 'about' | 'key' | 'value'> {
+interface DatedMemory extends Pick<Memory, 'about' | 'key' | 'value'> {
   readonly at: number
 }
 
-/** They exchange their places, so all others stay where they are. */
-export function newestFirst<T extends Dated>(memories: readonly T[]): T[] {
-  const rows = memories.map((memory) => ({ memory, words: new Set(wordsOf(textOf(memory))) }))
-  for (let place = 0; place < rows.length; place++) {
-    for (let next = place + 1; next < rows.length; next++) {
-      const [one, other] = [rows[place]!, rows[next]!]
-      if (other.memory.at <= one.memory.at || other.memory.about !== one.memory.about) continue
-      if (shared(one.words, other.words) >= leastShared) [rows[place], rows[next]] = [other, one]
+/** Swaps near-duplicates with each other, so all other memories keep their positions. */
+export function newestFirst<T extends DatedMemory>(memories: readonly T[]): T[] {
+  const rows = memories.map((memory) => ({ memory, words: new Set(tokenize(memoryText(memory))) }))
+  for (let position = 0; position < rows.length; position++) {
+    for (let next = position + 1; next < rows.length; next++) {
+      const [higher, lower] = [rows[position]!, rows[next]!]
+      if (lower.memory.at <= higher.memory.at || lower.memory.about !== higher.memory.about) continue
+      if (jaccardSimilarity(higher.words, lower.words) >= minSimilarity) [rows[position], rows[next]] = [lower, higher]
     }
   }
   return rows.map(({ memory }) => memory)
 }
 
-function shared(one: ReadonlySet<string>, other: ReadonlySet<string>): number {
+function jaccardSimilarity(a: ReadonlySet<string>, b: ReadonlySet<string>): number {
   let both = 0
-  for (const word of one) if (other.has(word)) both++
-  return both / Math.max(1, one.size + other.size - both)
+  for (const word of a) if (b.has(word)) both++
+  return both / Math.max(1, a.size + b.size - both)
 }

@@ -1,33 +1,43 @@
-/** The memory of a space: what agents remember together, whatever they are built with. */
+/** Operations on the memory of a space, which agents share regardless of their framework. */
 import type { ErrorCode } from '../../src/base/errors.ts'
 import { limits } from '../../src/base/limits.ts'
 import { changeMemories, embedMemories, listMemories, searchMemories } from './memories.ts'
 import { memoryPrefix } from './layout.ts'
 import { operation } from '../../src/service/operation.ts'
-import { wrote } from '../../src/service/operations/answers.ts'
-import { paging, writeStatuses, writing } from '../../src/service/parameters.ts'
-import { anyFields, listOf, number, object, oneOf, text, truth, whole, type Schema } from '../../src/base/schema.ts'
+import { writeResponseFields } from '../../src/service/operations/answers.ts'
+import { paging, writeStatuses, writeParameters } from '../../src/service/parameters.ts'
+import {
+  anyFields,
+  listOf,
+  number,
+  object,
+  oneOf,
+  string,
+  boolean,
+  integer,
+  type Schema,
+} from '../../src/base/schema.ts'
 
-/** A guess: longer than any name. An answer to a model has room for three of them. */
-const nameCharacters = 800
-const name = { ...text, maxLength: nameCharacters }
+/** Untuned: longer than any real name, and three of them fit in one tool response. */
+const maxNameCharacters = 800
+const name = { ...string, maxLength: maxNameCharacters }
 const about = { ...name, description: 'The subject, such as `customers/bob`.' }
-const id = { ...text, description: 'Its entry in the space, with which it is corrected and removed.' }
+const id = { ...string, description: 'Its entry in the space, with which it is corrected and removed.' }
 const fields: Schema<Readonly<Record<string, unknown>>> = { type: 'object', additionalProperties: true }
 
-export const shownMemory = object({
+export const memoryView = object({
   id,
   about,
-  key: text,
+  key: string,
   value: { ...anyFields, description: '`{text}` for a fact, `{text, to}` for a relation, or the value that was set.' },
-  by: { ...text, description: 'The agent that wrote the newest part.' },
-  at: { ...whole, description: 'When that was, in milliseconds.' },
-  createdAt: { ...whole, description: 'When it was added.' },
-  'expires?': { ...whole, description: 'When it is forgotten.' },
-  'reason?': text,
-  'replaces?': { ...text, description: 'The memory that this one corrected.' },
+  by: { ...string, description: 'The agent that wrote the newest part.' },
+  at: { ...integer, description: 'When that was, in milliseconds.' },
+  createdAt: { ...integer, description: 'When it was added.' },
+  'expires?': { ...integer, description: 'When it is forgotten.' },
+  'reason?': string,
+  'replaces?': { ...string, description: 'The memory that this one corrected.' },
   'isUnconfirmed?': {
-    ...truth,
+    ...boolean,
     description: 'It names a subject about which [only others](../guide/memory.md#authors-of-facts) state the facts.',
   },
   'score?': { ...number, description: 'How well it fits the query. Only for comparison within one answer.' },
@@ -36,23 +46,23 @@ export const shownMemory = object({
 const codes: readonly ErrorCode[] = ['invalid_key', 'invalid_token']
 
 const isFound = {
-  ...truth,
+  ...boolean,
   description: 'False if searches on this node do not find it, because its index has no room for more of the writer.',
 }
 
-const changedId = { ...text, pattern: `^${memoryPrefix}`, examples: [`${memoryPrefix}customers/bob//profile`] }
+const changedId = { ...string, pattern: `^${memoryPrefix}`, examples: [`${memoryPrefix}customers/bob//profile`] }
 
-/** Either a text, which may lead to another subject, or a value under a key. */
+/** Either a text, optionally relating the subject to another, or a value under a key. */
 export const newMemory = {
   ...object({
     about: { ...about, minLength: 1 },
-    'text?': { ...text, minLength: 1, description: 'A fact.' },
+    'text?': { ...string, minLength: 1, description: 'A fact.' },
     'to?': { ...name, description: 'With `text`: another subject, to which this relation leads.' },
     'value?': { ...fields, description: 'Instead of `text`: any object, written over the one under `key`.' },
     'key?': name,
     'replaces?': { ...changedId, description: 'The id of a memory that was wrong. It is removed.' },
-    'expires?': { ...whole, description: 'When it is forgotten, in milliseconds since 1970, instead of `ttlMs`.' },
-    'isDefault?': { ...truth, description: 'Write the value only if there is none under its key.' },
+    'expires?': { ...integer, description: 'When it is forgotten, in milliseconds since 1970, instead of `ttlMs`.' },
+    'isDefault?': { ...boolean, description: 'Write the value only if there is none under its key.' },
   }),
   dependentRequired: { value: ['key'], to: ['text'] },
   not: { required: ['text', 'value'] },
@@ -61,28 +71,28 @@ export const newMemory = {
 }
 
 export const memoryChanges = object({
-  space: text,
+  space: string,
   'memories?': { ...listOf(newMemory), maxItems: limits.transactOperations },
   'remove?': { ...listOf(changedId), maxItems: limits.transactOperations, description: 'Ids. Edit a file as a text.' },
-  ...writing,
+  ...writeParameters,
 })
 export const changedMemories = object({
-  memories: listOf(object({ id, isNew: truth, 'isFound?': isFound })),
-  removed: listOf(object({ id, wasThere: truth })),
+  memories: listOf(object({ id, isNew: boolean, 'isFound?': isFound })),
+  removed: listOf(object({ id, wasThere: boolean })),
 })
 export const memoryQuery = object({
-  space: text,
-  'about?': { ...text, maxLength: 4096, description: 'Only this subject, and those below it.' },
-  'isExact?': { ...truth, description: 'Without those below it.' },
-  'key?': { ...text, minLength: 0, maxLength: 4096 },
-  'to?': { ...text, description: 'Only relations to this subject.' },
+  space: string,
+  'about?': { ...string, maxLength: 4096, description: 'Only this subject, and those below it.' },
+  'isExact?': { ...boolean, description: 'Without those below it.' },
+  'key?': { ...string, minLength: 0, maxLength: 4096 },
+  'to?': { ...string, description: 'Only relations to this subject.' },
   ...paging,
-  'cursor?': { ...text, description: 'The `cursor` of the previous page, or the id of any memory.' },
+  'cursor?': { ...string, description: 'The `cursor` of the previous page, or the id of any memory.' },
 })
-export const memoryQuestion = object({
-  space: text,
-  query: text,
-  'about?': { ...text, maxLength: 4096, description: 'Only this subject, and those below it.' },
+export const memorySearchQuery = object({
+  space: string,
+  query: string,
+  'about?': { ...string, maxLength: 4096, description: 'Only this subject, and those below it.' },
   'limit?': { ...paging['limit?'], description: 'How many: 10 by default.' },
 })
 
@@ -94,7 +104,7 @@ export const memoryOperations = [
     says: 'Adds, sets and removes memories in one transaction. A fact that is there already is not added twice.',
     right: 'checked-inside',
     parameters: memoryChanges,
-    answer: object({ ...wrote, result: changedMemories }),
+    answer: object({ ...writeResponseFields, result: changedMemories }),
     statuses: writeStatuses,
     codes: [
       ...codes,
@@ -118,7 +128,7 @@ export const memoryOperations = [
     right: 'checked-inside',
     parameters: memoryQuery,
     answer: object(
-      { memories: listOf(shownMemory), 'cursor?': text },
+      { memories: listOf(memoryView), 'cursor?': string },
       'A page. It may be empty and still have a cursor.',
     ),
     codes,
@@ -134,14 +144,14 @@ export const memoryOperations = [
     body: ['query', 'about', 'limit'],
     says: 'Finds the memories that fit a question best, by their words, and by their meaning if the node has a model.',
     right: 'checked-inside',
-    parameters: memoryQuestion,
+    parameters: memorySearchQuery,
     answer: object(
       {
-        memories: listOf(shownMemory),
+        memories: listOf(memoryView),
         by: { ...listOf(oneOf(['words', 'meaning'])), description: 'What was compared.' },
-        'why?': { ...text, description: 'Why the meaning was not compared, although the node has a model.' },
+        'why?': { ...string, description: 'Why the meaning was not compared, although the node has a model.' },
         'waiting?': {
-          ...whole,
+          ...integer,
           description: 'Memories that still wait for their vector. Only their words are compared.',
         },
       },
@@ -157,8 +167,8 @@ export const memoryOperations = [
     body: [],
     says: 'Makes the embedding model of this node that of the space. All vectors are computed again, in the background.',
     right: 'checked-inside',
-    parameters: object({ space: text }),
-    answer: object({ model: text }),
+    parameters: object({ space: string }),
+    answer: object({ model: string }),
     codes: [...codes, 'embeddings_failed', 'busy', 'store_full', 'store_failed'],
     run: (service, caller, { space }) => embedMemories(service, caller, space),
   }),

@@ -1,9 +1,9 @@
-/** What agents remember together. */
-import type { Product } from '../../src/service/product.ts'
+/** Plugin for the memory that agents share. */
+import type { Plugin } from '../../src/service/product.ts'
 import type { EmbeddingsOptions } from './node/embeddings.ts'
 
 export interface MemoryOptions {
-  /** The model that compares the meaning of what agents remember. Without one, a search compares words. */
+  /** The embedding model for semantic search. Without one, a search compares only words. */
   readonly embeddings?: EmbeddingsOptions
 }
 
@@ -19,4 +19,4 @@ export const memoryProduct = {
     options: ['embeddings'],
     make: async (options: MemoryOptions) => (await import('./node/memories.ts')).memoriesWith(options),
   },
-} satisfies Product
+} satisfies Plugin

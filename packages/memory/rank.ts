@@ -1,36 +1,42 @@
-/** Chooses the best of many scores. */
+/** Top-k selection over an array of scores. */
 
-/** Whether one of two texts with the same score comes first, so that equal nodes give equal answers. */
-export type Better = (at: number, other: number) => boolean
+/**
+ * Reports whether text `at` ranks before `other` when their scores are equal, so that identical replicas return
+ * identical results.
+ */
+export type TieBreaker = (at: number, other: number) => boolean
 
-/** Whether a text has a part in a search, by its number. */
-export type Wanted = (at: number) => boolean
+/** Reports whether a text, identified by its number, is included in a search. */
+export type TextFilter = (at: number) => boolean
 
 export type RankedText = readonly [at: number, score: number]
 
-/** The `count` best of the numbers below `all` with a score above 0, best first, without sorting all of them. */
-export function top(
-  all: number,
+/**
+ * Returns the `count` best texts with a positive score among those numbered below `total`, best first, without a full
+ * sort.
+ */
+export function topScores(
+  total: number,
   scores: ArrayLike<number>,
   count: number,
-  isWanted: Wanted,
-  isBetter: Better,
+  filter: TextFilter,
+  isBetter: TieBreaker,
 ): RankedText[] {
   const best: RankedText[] = []
-  let least = 0
-  for (let at = 0; at < all; at++) {
+  let minScore = 0
+  for (let at = 0; at < total; at++) {
     const score = scores[at]!
-    if (score <= 0 || score < least || !isWanted(at)) continue
-    let place = best.length
-    while (place > 0 && isBefore(at, score, best[place - 1]!, isBetter)) place--
-    if (place === count) continue
-    best.splice(place, 0, [at, score])
+    if (score <= 0 || score < minScore || !filter(at)) continue
+    let position = best.length
+    while (position > 0 && isBefore(at, score, best[position - 1]!, isBetter)) position--
+    if (position === count) continue
+    best.splice(position, 0, [at, score])
     if (best.length > count) best.pop()
-    if (best.length === count) least = best[count - 1]![1]
+    if (best.length === count) minScore = best[count - 1]![1]
   }
   return best
 }
 
-function isBefore(at: number, score: number, [other, otherScore]: RankedText, isBetter: Better): boolean {
+function isBefore(at: number, score: number, [other, otherScore]: RankedText, isBetter: TieBreaker): boolean {
   return score === otherScore ? isBetter(at, other) : score > otherScore
 }

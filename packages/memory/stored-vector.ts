@@ -1,8 +1,10 @@
 /**
- * The vector of a memory, as it is stored in the field `vector` of its record: a tag of 8 bytes, then one byte for each dimension. The tag comes from the model and
- * the text, so a vector of another model, or of an earlier text, is recognized.
+ * Encoding of a memory's embedding, stored in the `vector` field of its record: an 8-byte tag, then one byte per
+ * dimension. The tag is a hash of the model and the text, so an embedding from another model or of an earlier text is
+ * detected.
  *
- * It is a field of the record and no entry of its own, so that a removal and a purge erase it with the text.
+ * The embedding is a field of the record rather than a separate entry, so that a removal or a purge erases it together
+ * with the text.
  */
 import { createHash } from 'node:crypto'
 import type { Value, Fields } from '../../src/base/value.ts'
@@ -10,7 +12,7 @@ import { memoryPrefix } from './layout.ts'
 
 export const vectorField = 'vector'
 
-/** The record that names the model of the space. No subject has this key. */
+/** Key of the record that names the space's embedding model. It cannot collide with the key of any subject. */
 export const modelEntry: string = `${memoryPrefix}/model`
 
 const tagBytes = 8
@@ -22,27 +24,27 @@ function tagOf(model: string, text: string): Buffer {
     .subarray(0, tagBytes)
 }
 
-export function storedVector(model: string, text: string, vector: Int8Array): Uint8Array {
+export function encodeEmbedding(model: string, text: string, vector: Int8Array): Uint8Array {
   return Uint8Array.from([...tagOf(model, text), ...new Uint8Array(vector.buffer, vector.byteOffset, vector.length)])
 }
 
-/** Undefined if there is no vector for this model and text. */
-export function vectorIn(record: unknown, model: string, text: string): Int8Array | undefined {
+/** Returns the record's embedding, or undefined if it has none for this model and text. */
+export function decodeEmbedding(record: unknown, model: string, text: string): Int8Array | undefined {
   const stored = (Object(record) as Fields)[vectorField]
   if (!(stored instanceof Uint8Array) || stored.length <= tagBytes) return undefined
   if (!tagOf(model, text).equals(stored.subarray(0, tagBytes))) return undefined
   return new Int8Array(stored.slice(tagBytes).buffer)
 }
 
-/** The model whose vectors the space has, and the length of these. */
+/** The embedding model of a space, and the length of its embeddings. */
 export interface SpaceModel {
   readonly model: string
   readonly dimensions: number
-  /** Vectors from before version 0.3 are computed again. */
+  /** Whether embeddings from before version 0.3 are recomputed. */
   readonly isRenewed?: boolean
 }
 
-export function modelIn(record: unknown): SpaceModel | undefined {
+export function parseSpaceModel(record: unknown): SpaceModel | undefined {
   const { model, dimensions, isRenewed } = Object(record) as Readonly<Record<string, Value>>
   if (typeof model !== 'string' || typeof dimensions !== 'number') return undefined
   return { model, dimensions, ...(isRenewed === true && { isRenewed }) }

@@ -1,15 +1,15 @@
 /** The tools of the memory beside a model of the official server, and what they answer to agents that write too much. */
 import { expect, onTestFinished, test } from 'vitest'
 import { openNode } from '../../src/node/open/open.ts'
-import { trusted } from '../../src/service/access-rights.ts'
+import { trustedCaller } from '../../src/service/access-rights.ts'
 import { Idempotency } from '../../src/service/idempotency.ts'
-import { carryOut } from '../../src/service/operation.ts'
+import { executeOperation } from '../../src/service/operation.ts'
 import { operationsByName } from '../../src/service/operations/all-operations.ts'
 import { Service } from '../../src/service/service.ts'
 import type { SkeinNode } from '../../src/node/node.ts'
 import { entryOf, memoryRecord } from './layout.ts'
 import { memoryTools } from './tools.ts'
-import type { Door, ToolInput } from '../../src/service/mcp/tool.ts'
+import type { ToolContext, ToolInput } from '../../src/service/mcp/tool.ts'
 
 interface Graph {
   readonly entities: readonly {
@@ -30,8 +30,12 @@ async function agent(prepare: (it: { readonly node: SkeinNode }) => void = () =>
   onTestFinished(() => node.close())
   const service = new Service(node, await Idempotency.open(node), async () => '')
   const ask = (name: string, args: ToolInput): Promise<unknown> =>
-    carryOut(operationsByName.get(name)!, { service, caller: trusted('local'), recheck: () => undefined }, args)
-  const door = { ask, change: ask, askPerson: () => '' } as unknown as Door
+    executeOperation(
+      operationsByName.get(name)!,
+      { service, caller: trustedCaller('local'), recheck: () => undefined },
+      args,
+    )
+  const door = { ask, change: ask, askPerson: () => '' } as unknown as ToolContext
   return async (name, args) => {
     const answer = await memoryTools.find((one) => one.name === name)!.run(door, args)
     expect(JSON.stringify(answer).length).toBeLessThanOrEqual(20_000)

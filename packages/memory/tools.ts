@@ -1,31 +1,32 @@
 /**
- * The memory of all agents as a knowledge graph. The tools have the names and shapes of the official memory server, so that people can switch by
- * changing one line. They differ in three things: `create_entities` keeps the observations for an entity that exists, long answers end early, and what is read
- * names its author and time, because anybody may have written it.
+ * MCP tools that present the shared memory as a knowledge graph. They have the names and schemas of the official memory
+ * server, so that users can switch by changing one line. They differ in three ways: `create_entities` stores the
+ * observations even if the entity exists, long responses are truncated, and each result names its author and time,
+ * because any agent may have written it.
  */
-import { groupsOf } from '../../src/base/groups.ts'
-import type { Addition } from './graph-file.ts'
+import { splitIntoRequests } from '../../src/base/groups.ts'
+import type { MemoryAddition } from './graph-file.ts'
 import { entryOf, keyOfText } from './layout.ts'
-import { textOf, typeKey, type Memory } from './names.ts'
-import { listOf, object, text, whole, type ValueOf } from '../../src/base/schema.ts'
-import type { AnswerOf } from '../../src/service/calls.ts'
-import { tool, type Door, type ToolInput, type Tool } from '../../src/service/mcp/tool.ts'
+import { memoryText, typeKey, type Memory } from './names.ts'
+import { listOf, object, string, integer, type ValueOf } from '../../src/base/schema.ts'
+import type { ResponseOf } from '../../src/service/calls.ts'
+import { tool, type ToolContext, type ToolInput, type Tool } from '../../src/service/mcp/tool.ts'
 
 const space = 'memory'
-/** Of the JSON of an answer. A guess: some 6,000 tokens. */
-const answerCharacters = 20_000
-/** Characters of one observation. The rest is left out. A guess. */
-const observationCharacters = 2_000
-/** Of the JSON of a name. The longest one that the tools take, with six characters for each. */
-const nameCharacters = 4_802
-/** Facts that a search finds, unless the agent asks for more. */
-const found = 10
+/** Maximum length of a response's JSON. Untuned: about 6,000 tokens. */
+const maxResponseCharacters = 20_000
+/** Longer observations are truncated. Untuned. */
+const maxObservationCharacters = 2_000
+/** Maximum length of a name as JSON: the longest name that the tools accept, with every character escaped to six. */
+const maxNameJsonLength = 4_802
+/** Number of facts that a search returns by default. */
+const defaultSearchLimit = 10
 
-const entities = listOf(object({ name: text, entityType: text, observations: listOf(text) }))
-const relations = listOf(object({ from: text, to: text, relationType: text }))
+const entities = listOf(object({ name: string, entityType: string, observations: listOf(string) }))
+const relations = listOf(object({ from: string, to: string, relationType: string }))
 type Entity = ValueOf<typeof entities>[number]
 type Relation = ValueOf<typeof relations>[number]
-/** `by` and `at` are missing for what the agent writes itself. */
+/** `by` and `at` are absent from rows that the calling agent has just written. */
 type Row = Memory & {
   readonly id: string
   readonly by?: string
@@ -33,39 +34,42 @@ type Row = Memory & {
   readonly isUnconfirmed?: boolean
 }
 
-/** Control characters take six times as much in JSON, so their number counts. */
-function shortened(observation: string): string {
-  let length = Math.min(observation.length, observationCharacters)
-  while (JSON.stringify(observation.slice(0, length)).length > 2 * observationCharacters)
+/** Truncates an observation. Its JSON length is limited too, because a control character expands to six characters. */
+function truncate(observation: string): string {
+  let length = Math.min(observation.length, maxObservationCharacters)
+  while (JSON.stringify(observation.slice(0, length)).length > 2 * maxObservationCharacters)
     length = Math.floor(length / 2)
   if (length === observation.length) return observation
   return `${observation.slice(0, length).toWellFormed()}… (${observation.length - length} more characters)`
 }
 
-/** The author of a fact, and its time. */
-function sourceOf({ by, at = 0, isUnconfirmed = false }: Row): string | undefined {
-  const doubt = isUnconfirmed ? ', unconfirmed' : ''
-  return by === undefined ? undefined : `${by}, ${new Date(at).toISOString().slice(0, 16).replace('T', ' ')}${doubt}`
+/** Formats the author and time of a fact. */
+function attributionOf({ by, at = 0, isUnconfirmed = false }: Row): string | undefined {
+  const suffix = isUnconfirmed ? ', unconfirmed' : ''
+  return by === undefined ? undefined : `${by}, ${new Date(at).toISOString().slice(0, 16).replace('T', ' ')}${suffix}`
 }
 
-/** The source stands first, so that no text can pretend to be of somebody else. */
-function saidIn(row: Row): string {
-  const source = sourceOf(row)
-  return source === undefined ? shortened(textOf(row)) : `${source}: ${shortened(textOf(row))}`
+/** Formats an observation. The attribution comes first, so that a text cannot impersonate another author. */
+function formatObservation(row: Row): string {
+  const source = attributionOf(row)
+  return source === undefined ? truncate(memoryText(row)) : `${source}: ${truncate(memoryText(row))}`
 }
 
-/** Other programs may write longer names than the tools take. They must not hide what comes after them. */
-function shortName(name: string): string {
-  return JSON.stringify(name).length <= nameCharacters ? name : shortened(name)
+/**
+ * Truncates a name. Other clients may write longer names than the tools accept, and such a name must not crowd out the
+ * rows after it.
+ */
+function truncateName(name: string): string {
+  return JSON.stringify(name).length <= maxNameJsonLength ? name : truncate(name)
 }
 
-/** A part of the graph that fits into an answer. */
+/** A subgraph that fits into one response. */
 class Graph {
   readonly #entities = new Map<string, { name: string; entityType: string; observations: string[] }>()
   readonly #relations: Relation[] = []
   readonly #ids = new Set<string>()
   #characters = 200
-  /** Stands in the answer to a write, if a search does not find all of it. */
+  /** Added to the response to a write if some of the written memories were not indexed. */
   hint: { readonly note?: string } = {}
 
   get names(): readonly string[] {
@@ -76,22 +80,22 @@ class Graph {
     return { entities: [...this.#entities.values()], relations: this.#relations }
   }
 
-  /** False if there is no room left. */
+  /** Adds a row. Returns false if the response is full. */
   add(row: Row): boolean {
     if (this.#ids.has(row.id)) return true
     const { key, value } = row
-    const { text: says, to } = value
-    const about = shortName(row.about)
-    const observation = key === typeKey ? shortened(textOf(row)) : saidIn(row)
-    const by = sourceOf(row)
-    const relation = typeof says === 'string' &&
+    const { text: relationText, to } = value
+    const about = truncateName(row.about)
+    const observation = key === typeKey ? truncate(memoryText(row)) : formatObservation(row)
+    const by = attributionOf(row)
+    const relation = typeof relationText === 'string' &&
       typeof to === 'string' && {
         from: about,
-        to: shortName(to),
-        relationType: shortened(says),
+        to: truncateName(to),
+        relationType: truncate(relationText),
         ...(by !== undefined && { by }),
       }
-    if (!this.#takes(relation || observation)) return false
+    if (!this.#reserve(relation || observation)) return false
     if (relation) this.#relations.push(relation)
     else {
       const entity = this.#entityOf(about)
@@ -104,68 +108,73 @@ class Graph {
   }
 
   #entityOf(name: string): { entityType: string; observations: string[] } | undefined {
-    const known = this.#entities.get(name)
-    if (known !== undefined) return known
+    const existing = this.#entities.get(name)
+    if (existing !== undefined) return existing
     const entity = { name, entityType: '', observations: [] }
-    if (!this.#takes(entity)) return undefined
+    if (!this.#reserve(entity)) return undefined
     this.#entities.set(name, entity)
     return entity
   }
 
-  #takes(part: unknown): boolean {
+  #reserve(part: unknown): boolean {
     this.#characters += JSON.stringify(part).length + 1
-    return this.#characters <= answerCharacters
+    return this.#characters <= maxResponseCharacters
   }
 }
 
-async function* rowsOf(door: Door, query: ToolInput): AsyncGenerator<Row, void, void> {
+async function* listRows(context: ToolContext, query: ToolInput): AsyncGenerator<Row, void, void> {
   let cursor: unknown = query['cursor']
   do {
-    const given = { limit: 200, ...query, space, ...(cursor !== undefined && { cursor }) }
-    const page: AnswerOf<'memories'> = await door.ask('memories', given)
+    const request = { limit: 200, ...query, space, ...(cursor !== undefined && { cursor }) }
+    const page: ResponseOf<'memories'> = await context.ask('memories', request)
     yield* page.memories
     ;({ cursor } = page)
   } while (cursor !== undefined)
 }
 
-/** Adds what is known about the subjects, and the relations that lead to them. */
-async function complete(door: Door, graph: Graph, names: readonly string[]): Promise<Graph> {
+/** Adds all memories about the subjects to the graph, and the relations that point to them. */
+async function loadSubjects(context: ToolContext, graph: Graph, names: readonly string[]): Promise<Graph> {
   for (const query of [...names.map((about) => ({ about, isExact: true })), ...names.map((to) => ({ to }))]) {
-    for await (const row of rowsOf(door, query)) if (!graph.add(row)) return graph
+    for await (const row of listRows(context, query)) if (!graph.add(row)) return graph
   }
   return graph
 }
 
-/** The key of the request lets the node recognise it if its answer was lost. */
+/** Applies changes in batches. The idempotency key lets the node recognize a retry after a lost response. */
 async function write<T>(
-  door: Door,
+  context: ToolContext,
   name: 'memories' | 'remove',
   changes: readonly T[],
 ): Promise<readonly (readonly [T, boolean, isFound: boolean])[]> {
-  const done: (readonly [T, boolean, isFound: boolean])[] = []
-  for (const some of groupsOf(changes)) {
-    const request = { space, [name]: some, idempotencyKey: crypto.randomUUID() }
-    const { result } = await door.change('changeMemories', request)
-    const were = name === 'remove' ? result.removed.map((one) => one.wasThere) : result.memories.map((one) => one.isNew)
-    done.push(...some.map((one, at) => [one, were[at] === true, result.memories[at]?.isFound !== false] as const))
+  const outcomes: (readonly [T, boolean, isFound: boolean])[] = []
+  for (const batch of splitIntoRequests(changes)) {
+    const request = { space, [name]: batch, idempotencyKey: crypto.randomUUID() }
+    const { result } = await context.change('changeMemories', request)
+    const flags =
+      name === 'remove'
+        ? result.removed.map((outcome) => outcome.wasThere)
+        : result.memories.map((outcome) => outcome.isNew)
+    outcomes.push(
+      ...batch.map((change, at) => [change, flags[at] === true, result.memories[at]?.isFound !== false] as const),
+    )
   }
-  return done
+  return outcomes
 }
 
-/** Returns those that are new, as far as they fit into an answer. */
-async function add(door: Door, additions: readonly Addition[]): Promise<Graph> {
+/** Adds memories and returns the new ones, as many as fit into a response. */
+async function add(context: ToolContext, additions: readonly MemoryAddition[]): Promise<Graph> {
   const graph = new Graph()
-  for (const [one, isNew, isFound] of await write(door, 'memories', additions)) {
+  for (const [addition, isNew, isFound] of await write(context, 'memories', additions)) {
     if (!isFound) graph.hint = { note: 'search_nodes does not find all of it: the index has no room for more' }
     if (!isNew) continue
-    const { about, ...rest } = one
+    const { about, ...rest } = addition
     const memory = 'key' in rest ? rest : { key: keyOfText(rest.text, rest.to), value: rest }
     if (!graph.add({ ...memory, about, id: entryOf(about, memory.key) })) break
   }
   return graph
 }
 
-const relationOf = ({ from, to, relationType }: Relation): Addition => ({ about: from, text: relationType, to })
+const relationOf = ({ from, to, relationType }: Relation): MemoryAddition => ({ about: from, text: relationType, to })
 
 export const memoryTools: readonly Tool[] = [
   tool({
@@ -173,14 +182,14 @@ export const memoryTools: readonly Tool[] = [
     does: 'add',
     says: 'Remember facts about new or known entities',
     input: object({ entities }),
-    async run(door, input) {
+    async run(context, input) {
       const rows = input.entities.flatMap(({ name: about, entityType: type, observations }) => [
         { about, key: typeKey, value: { type }, isDefault: true },
-        ...observations.map((one) => ({ about, text: one })),
+        ...observations.map((observation) => ({ about, text: observation })),
       ])
-      const types = new Map(input.entities.map((one) => [one.name, one.entityType]))
-      const { shown, hint } = await add(door, rows)
-      return { entities: shown.entities.map((one) => ({ ...one, entityType: types.get(one.name) })), ...hint }
+      const types = new Map(input.entities.map((entity) => [entity.name, entity.entityType]))
+      const { shown, hint } = await add(context, rows)
+      return { entities: shown.entities.map((entity) => ({ ...entity, entityType: types.get(entity.name) })), ...hint }
     },
   }),
   tool({
@@ -188,20 +197,23 @@ export const memoryTools: readonly Tool[] = [
     does: 'add',
     says: 'Relate entities, in active voice',
     input: object({ relations }),
-    run: (door, input) =>
-      add(door, input.relations.map(relationOf)).then(({ shown, hint }) => ({ relations: shown.relations, ...hint })),
+    run: (context, input) =>
+      add(context, input.relations.map(relationOf)).then(({ shown, hint }) => ({
+        relations: shown.relations,
+        ...hint,
+      })),
   }),
   tool({
     name: 'add_observations',
     does: 'add',
     says: 'Remember facts about entities',
-    input: object({ observations: listOf(object({ entityName: text, contents: listOf(text) })) }),
-    async run(door, { observations }) {
+    input: object({ observations: listOf(object({ entityName: string, contents: listOf(string) })) }),
+    async run(context, { observations }) {
       const facts = observations.flatMap(({ entityName: about, contents }) =>
-        contents.map((one) => ({ about, text: one })),
+        contents.map((content) => ({ about, text: content })),
       )
-      const { shown, hint } = await add(door, facts)
-      const added = new Map(shown.entities.map((one) => [one.name, one.observations]))
+      const { shown, hint } = await add(context, facts)
+      const added = new Map(shown.entities.map((entity) => [entity.name, entity.observations]))
       const names = [...new Set(observations.map(({ entityName }) => entityName))]
       const results = names.map((entityName) => ({ entityName, addedObservations: added.get(entityName) ?? [] }))
       return { results, ...hint }
@@ -211,13 +223,13 @@ export const memoryTools: readonly Tool[] = [
     name: 'delete_entities',
     does: 'delete',
     says: 'Forget entities and their relations',
-    input: object({ entityNames: listOf(text) }),
-    async run(door, { entityNames }) {
+    input: object({ entityNames: listOf(string) }),
+    async run(context, { entityNames }) {
       const ids: string[] = []
       for (const query of entityNames.flatMap((name) => [{ about: name, isExact: true }, { to: name }])) {
-        for await (const { id } of rowsOf(door, query)) ids.push(id)
+        for await (const { id } of listRows(context, query)) ids.push(id)
       }
-      await write(door, 'remove', [...new Set(ids)])
+      await write(context, 'remove', [...new Set(ids)])
       return { success: true, message: 'Entities deleted successfully' }
     },
   }),
@@ -225,18 +237,18 @@ export const memoryTools: readonly Tool[] = [
     name: 'delete_observations',
     does: 'delete',
     says: 'Forget facts that are wrong',
-    input: object({ deletions: listOf(object({ entityName: text, observations: listOf(text) })) }),
-    async run(door, { deletions }) {
+    input: object({ deletions: listOf(object({ entityName: string, observations: listOf(string) })) }),
+    async run(context, { deletions }) {
       for (const { entityName: about, observations } of deletions) {
-        const ids = observations.map((one) => entryOf(about, keyOfText(one)))
-        const removed = await write(door, 'remove', ids)
-        // Other values, and long texts, are known to the agent as they were shown.
-        const others = new Set(observations.filter((_, at) => removed[at]?.[1] === false))
-        const shown: string[] = []
-        if (others.size === 0) continue
-        for await (const row of rowsOf(door, { about, isExact: true }))
-          if (others.has(saidIn(row)) || others.has(shortened(textOf(row)))) shown.push(row.id)
-        await write(door, 'remove', shown)
+        const ids = observations.map((observation) => entryOf(about, keyOfText(observation)))
+        const removed = await write(context, 'remove', ids)
+        // The agent knows structured values and long texts only in their displayed form, so match against that.
+        const unmatched = new Set(observations.filter((_, at) => removed[at]?.[1] === false))
+        const matchedIds: string[] = []
+        if (unmatched.size === 0) continue
+        for await (const row of listRows(context, { about, isExact: true }))
+          if (unmatched.has(formatObservation(row)) || unmatched.has(truncate(memoryText(row)))) matchedIds.push(row.id)
+        await write(context, 'remove', matchedIds)
       }
       return { success: true, message: 'Observations deleted successfully' }
     },
@@ -246,9 +258,9 @@ export const memoryTools: readonly Tool[] = [
     does: 'delete',
     says: 'Forget relations',
     input: object({ relations }),
-    async run(door, input) {
+    async run(context, input) {
       const ids = input.relations.map(({ from, to, relationType }) => entryOf(from, keyOfText(relationType, to)))
-      await write(door, 'remove', ids)
+      await write(context, 'remove', ids)
       return { success: true, message: 'Relations deleted successfully' }
     },
   }),
@@ -256,14 +268,14 @@ export const memoryTools: readonly Tool[] = [
     name: 'read_graph',
     does: 'read',
     says: 'Read everything. Pass the cursor of an answer to read on',
-    input: object({ 'cursor?': text }),
-    async run(door, { cursor }) {
+    input: object({ 'cursor?': string }),
+    async run(context, { cursor }) {
       const graph = new Graph()
       let last = cursor
-      for await (const row of rowsOf(door, { cursor })) {
-        // The last answer may have ended within an entity.
+      for await (const row of listRows(context, { cursor })) {
+        // The previous response may have ended in the middle of an entity.
         if (last === cursor && cursor !== undefined) {
-          for await (const type of rowsOf(door, { about: row.about, isExact: true, key: typeKey })) graph.add(type)
+          for await (const type of listRows(context, { about: row.about, isExact: true, key: typeKey })) graph.add(type)
         }
         if (!graph.add(row)) return { ...graph.shown, cursor: last }
         last = row.id
@@ -275,13 +287,13 @@ export const memoryTools: readonly Tool[] = [
     name: 'search_nodes',
     does: 'read',
     says: 'Find the facts that fit words or a question best, 10 unless told otherwise. open_nodes has all about an entity',
-    input: object({ query: text, 'limit?': { ...whole, minimum: 1, maximum: 100 } }),
-    async run(door, { query, limit = found }) {
+    input: object({ query: string, 'limit?': { ...integer, minimum: 1, maximum: 100 } }),
+    async run(context, { query, limit = defaultSearchLimit }) {
       const graph = new Graph()
-      const { memories } = await door.ask('searchMemories', { space, query, limit })
+      const { memories } = await context.ask('searchMemories', { space, query, limit })
       for (const row of memories) if (!graph.add(row)) return graph.shown
       for (const about of graph.names)
-        for await (const row of rowsOf(door, { about, isExact: true, key: typeKey })) if (!graph.add(row)) break
+        for await (const row of listRows(context, { about, isExact: true, key: typeKey })) if (!graph.add(row)) break
       return graph.shown
     },
   }),
@@ -289,7 +301,7 @@ export const memoryTools: readonly Tool[] = [
     name: 'open_nodes',
     does: 'read',
     says: 'Read entities by their names',
-    input: object({ names: listOf(text) }),
-    run: async (door, { names }) => (await complete(door, new Graph(), names)).shown,
+    input: object({ names: listOf(string) }),
+    run: async (context, { names }) => (await loadSubjects(context, new Graph(), names)).shown,
   }),
 ]

@@ -1,25 +1,29 @@
 /**
- * Finds texts by meaning. A vector has one byte for each dimension. First the signs alone, one bit each, choose candidates, then the bytes rank them. Both
- * passes read all vectors, so there is no index to build, and every new text is found at once.
+ * Nearest-neighbour search over embeddings quantized to one byte per dimension. The Hamming distance of the sign bits
+ * selects candidates, and cosine similarity on the bytes ranks them. The search is a linear scan, so there is no index
+ * to build and a new text is searchable immediately.
  */
-import type { RankedText, Wanted } from './rank.ts'
+import type { RankedText, TextFilter } from './rank.ts'
 
-/** How many texts the signs choose for each result that is wanted. Measured: 99 % of the results are those of a full comparison. */
-const candidatesEach = 8
-const leastCandidates = 400
-/** For each dimension. A few texts may lie closer together by chance. A guess: models give two to four times as much. */
-const leastVariance = 1 / 9
-/** A distance that no vector has. */
-const unwanted = 65_535
+/** Candidates selected per requested result. Measured: 99 % of the results equal those of an exhaustive comparison. */
+const candidatesPerResult = 8
+const minCandidates = 400
+/**
+ * Lower bound of the variance, per dimension, because a small set of texts may cluster by chance. Untuned: models yield
+ * two to four times as much.
+ */
+const minVariance = 1 / 9
+/** Sentinel distance for texts that are excluded from the search. */
+const excludedDistance = 65_535
 
 export class VectorIndex {
   readonly dimensions: number
   readonly #signWords: number
   #bytes: Int8Array
   #signs: Int32Array
-  /** 1 / length of each vector, because only directions are compared. 0 if there is no vector. */
+  /** The reciprocal norm of each embedding, because only directions are compared. 0 if the text has no embedding. */
   #scales: Float32Array
-  /** Numbers from here on have no vector. */
+  /** Texts with this number or higher have no embedding. */
   #end = 0
 
   constructor(dimensions: number) {
@@ -30,23 +34,23 @@ export class VectorIndex {
     this.#scales = new Float32Array(0)
   }
 
-  /** Ignores a vector with another number of dimensions. */
+  /** Stores an embedding. One with a different number of dimensions is ignored. */
   set(at: number, vector: Int8Array): void {
     if (vector.length !== this.dimensions) return
     if (at >= this.#scales.length) this.#resize(Math.max(1024, Math.ceil((at + 1) * 1.25)))
     this.#bytes.set(vector, at * this.dimensions)
     this.#signs.set(signsOf(vector), at * this.#signWords)
-    this.#scales[at] = 1 / Math.sqrt(vector.reduce((sum, one) => sum + one * one, 1e-9))
+    this.#scales[at] = 1 / Math.sqrt(vector.reduce((sum, component) => sum + component * component, 1e-9))
     this.#end = Math.max(this.#end, at + 1)
   }
 
-  #resize(room: number): void {
+  #resize(capacity: number): void {
     const [bytes, signs, scales] = [this.#bytes, this.#signs, this.#scales]
-    this.#bytes = new Int8Array(room * this.dimensions)
+    this.#bytes = new Int8Array(capacity * this.dimensions)
     this.#bytes.set(bytes.subarray(0, this.#end * this.dimensions))
-    this.#signs = new Int32Array(room * this.#signWords)
+    this.#signs = new Int32Array(capacity * this.#signWords)
     this.#signs.set(signs.subarray(0, this.#end * this.#signWords))
-    this.#scales = new Float32Array(room)
+    this.#scales = new Float32Array(capacity)
     this.#scales.set(scales.subarray(0, this.#end))
   }
 
@@ -55,34 +59,34 @@ export class VectorIndex {
   }
 
   /**
-   * How much the meaning speaks for the nearest texts, and for `others`. The measure is the number of standard deviations by which a text is nearer than the
-   * wanted texts are on average, squared and halved. Under a normal distribution that is the logarithm of how rare such a text is, which is also what BM25
-   * adds up for words. One of the others that has no vector, such as a line of a file or a new text, counts as the last of the `count` nearest: so its words
+   * Scores the nearest texts, and `others`, by similarity to the query. The score is z²/2, where z is the number of
+   * standard deviations by which a text is nearer than the mean of the filtered texts. Under a normal distribution this
+   * is the logarithm of the text's rarity, which is also what BM25 sums for words. A text in `others` without an
+   * embedding, such as a line of a file or a new text, scores like the last of the `count` nearest, so that its words
    * decide.
    */
-  near(query: Int8Array, count: number, isWanted: Wanted, others: readonly number[]): readonly RankedText[] {
+  near(query: Int8Array, count: number, filter: TextFilter, others: readonly number[]): readonly RankedText[] {
     if (query.length !== this.dimensions) return []
     const { near, mean, deviation } = this.#nearest(
       signsOf(query),
-      Math.max(leastCandidates, count * candidatesEach),
-      isWanted,
+      Math.max(minCandidates, count * candidatesPerResult),
+      filter,
     )
-    const length = Math.sqrt(query.reduce((sum, one) => sum + one * one, 1e-9))
+    const length = Math.sqrt(query.reduce((sum, component) => sum + component * component, 1e-9))
     const scoreOf = (at: number): number => {
-      // The part of the signs that two vectors with this angle have in common, on average.
+      // The expected Hamming distance between the signs of two vectors at this angle.
       const distance = (Math.acos(Math.max(-1, Math.min(1, this.#dot(query, at) / length))) / Math.PI) * this.dimensions
       const nearer = (mean - distance) / deviation
       return nearer > 0 ? nearer ** 2 / 2 : nearer
     }
-    const found = near.map((at): RankedText => [at, scoreOf(at)])
-    const known = new Set(near)
-    const last =
-      found.map(([, score]) => score).sort((one, other) => other - one)[Math.min(count, found.length) - 1] ?? 0
+    const ranked = near.map((at): RankedText => [at, scoreOf(at)])
+    const candidates = new Set(near)
+    const last = ranked.map(([, score]) => score).sort((a, b) => b - a)[Math.min(count, ranked.length) - 1] ?? 0
     for (const at of others) {
-      if (known.has(at)) continue
-      found.push([at, at < this.#end && this.#scales[at] !== 0 ? scoreOf(at) : last])
+      if (candidates.has(at)) continue
+      ranked.push([at, at < this.#end && this.#scales[at] !== 0 ? scoreOf(at) : last])
     }
-    return found
+    return ranked
   }
 
   #dot(query: Int8Array, at: number): number {
@@ -93,18 +97,21 @@ export class VectorIndex {
     return sum * this.#scales[at]!
   }
 
-  /** By the number of signs that differ. Such distances are small whole numbers, so counting them finds the limit without sorting. */
-  #nearest(query: Int32Array, count: number, isWanted: Wanted): Nearest {
+  /**
+   * Selects candidates by Hamming distance. Distances are small integers, so a histogram yields the threshold without
+   * sorting.
+   */
+  #nearest(query: Int32Array, count: number, filter: TextFilter): Candidates {
     const [signs, words, scales] = [this.#signs, this.#signWords, this.#scales]
     const distances = new Uint16Array(this.#end)
     const histogram = new Uint32Array(words * 32 + 1)
     for (let at = 0, from = 0; at < this.#end; at++, from += words) {
-      if (scales[at] === 0 || !isWanted(at)) {
-        distances[at] = unwanted
+      if (scales[at] === 0 || !filter(at)) {
+        distances[at] = excludedDistance
         continue
       }
       let distance = 0
-      for (let next = 0; next < words; next++) distance += bitsIn(query[next]! ^ signs[from + next]!)
+      for (let next = 0; next < words; next++) distance += popcount(query[next]! ^ signs[from + next]!)
       distances[at] = distance
       histogram[distance]!++
     }
@@ -117,15 +124,18 @@ export class VectorIndex {
   }
 }
 
-interface Nearest {
+interface Candidates {
   readonly near: readonly number[]
-  /** Of the distances of all wanted texts. */
+  /** Mean distance over all texts that pass the filter. */
   readonly mean: number
   readonly deviation: number
 }
 
-/** Counts are whole numbers, so nodes with the same texts get the same result. */
-function spreadOf(histogram: Uint32Array, dimensions: number): Pick<Nearest, 'mean' | 'deviation'> {
+/**
+ * Computes the mean and standard deviation of the distances. The sums are integers, so nodes with the same texts get
+ * the same result.
+ */
+function spreadOf(histogram: Uint32Array, dimensions: number): Pick<Candidates, 'mean' | 'deviation'> {
   let [count, sum, squares] = [0, 0, 0]
   for (const [distance, texts] of histogram.entries()) {
     count += texts
@@ -134,13 +144,13 @@ function spreadOf(histogram: Uint32Array, dimensions: number): Pick<Nearest, 'me
   }
   const mean = sum / Math.max(1, count)
   const variance = squares / Math.max(1, count) - mean ** 2
-  // Signs are a rough measure. A difference that they add by chance is none in meaning.
+  // Signs only approximate the angle. Subtract the variance that they add by chance, which does not reflect meaning.
   const chance = mean * (1 - mean / dimensions)
-  return { mean, deviation: Math.sqrt(Math.max(dimensions * leastVariance, variance - chance)) }
+  return { mean, deviation: Math.sqrt(Math.max(dimensions * minVariance, variance - chance)) }
 }
 
 /** The number of bits that are set (Hacker's Delight, 5-1). */
-function bitsIn(word: number): number {
+function popcount(word: number): number {
   const pairs = word - ((word >>> 1) & 0x55555555)
   const fours = (pairs & 0x33333333) + ((pairs >>> 2) & 0x33333333)
   return Math.imul((fours + (fours >>> 4)) & 0x0f0f0f0f, 0x01010101) >>> 24
@@ -152,14 +162,17 @@ function signsOf(vector: Int8Array): Int32Array {
   return signs
 }
 
-/** One byte for each dimension, so that the largest is 127. Only directions are compared, so no scale is kept. */
-export function packed(vector: ArrayLike<number>): Int8Array {
+/**
+ * Quantizes a vector to one byte per dimension, scaling the largest magnitude to 127. Only directions are compared, so
+ * the scale is discarded.
+ */
+export function quantize(vector: ArrayLike<number>): Int8Array {
   let largest = 1e-9
   for (let at = 0; at < vector.length; at++) largest = Math.max(largest, Math.abs(vector[at]!))
   return Int8Array.from({ length: vector.length }, (_, at) => Math.round((vector[at]! / largest) * 127))
 }
 
-/** The direction in the middle of some vectors. */
-export function directionOf(vectors: readonly Int8Array[]): Int8Array {
-  return packed(Array.from(vectors[0] ?? [], (_, at) => vectors.reduce((sum, one) => sum + one[at]!, 0)))
+/** Returns the mean direction of the vectors. */
+export function meanDirection(vectors: readonly Int8Array[]): Int8Array {
+  return quantize(Array.from(vectors[0] ?? [], (_, at) => vectors.reduce((sum, vector) => sum + vector[at]!, 0)))
 }

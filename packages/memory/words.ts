@@ -1,35 +1,40 @@
 /**
- * Compares texts by their words, with BM25. Each word has a list of the texts that contain it. A removed text leaves its postings behind, and searches
- * skip them.
+ * An inverted index with BM25 scoring. Each word has a postings list of the texts that contain it. A removed text
+ * leaves its postings behind, and searches skip them.
  */
-import type { Wanted } from './rank.ts'
+import type { TextFilter } from './rank.ts'
 
-/** How much a repeated word counts, and how much a long text loses. From the literature: the defaults of Anserini. */
-const repetition = 0.9
-const lengthShare = 0.4
-/** Further words of a text are not found, nor further characters of a text and of a word. Guesses. */
-const textWords = 1_000
-export const textCharacters = 32_000
-const wordCharacters = 64
-/** Further words of a query do not count. A guess: a long paragraph. */
-export const queryWords = 256
-/** A query of up to this many words also finds longer words, such as `authentication` for `auth`. In a question they would only add noise. */
-const fewWords = 3
-/** Beside other words, a shorter one is no part: `3` would find half of all numbers. */
-const shortestPart = 3
-/** More longer words are not read: one letter is in nearly all of them. A guess. */
-const mostLonger = 1_000
-/** The weight of a longer word that begins with the word of the query. A guess. */
-const partWeight = 0.25
+/**
+ * The BM25 parameters for term-frequency saturation (k1) and length normalization (b). These are Anserini's defaults.
+ */
+const bm25K1 = 0.9
+const bm25B = 0.4
+/** Words and characters beyond these limits are not indexed. Untuned. */
+const maxTextWords = 1_000
+export const maxTextCharacters = 32_000
+const maxWordCharacters = 64
+/** Further words of a query are ignored. Untuned: a long paragraph. */
+export const maxQueryWords = 256
+/**
+ * A query of up to this many words also matches longer words, such as `authentication` for `auth`. In a full question,
+ * such matches would only add noise.
+ */
+const shortQueryWords = 3
+/** In a query of several words, a shorter word is not matched as a substring: `3` would match half of all numbers. */
+const minSubstringLength = 3
+/** Maximum substring matches per word, because a single letter occurs in nearly all words. Untuned. */
+const maxSubstringMatches = 1_000
+/** Weight of a longer word that contains the query word. Untuned. */
+const substringWeight = 0.25
 
-/** Scores are whole numbers, in parts of this many. */
-const wholeScore = 65_536
+/** Scores are fixed-point integers with this scale. */
+const scoreScale = 65_536
 
-/** The low bits of a posting say how often the text has the word, the others are the number of the text. */
+/** The low bits of a posting hold the term frequency, and the high bits the text number. */
 const countBits = 4
-const mostCounted = (1 << countBits) - 1
+const maxTermFrequency = (1 << countBits) - 1
 
-/** Of memory, for a text, for a word that no text had before, and for a further text with a word. Measured. */
+/** Measured memory use per text, per new word, and per additional posting. */
 const textBytes = 50
 const wordBytes = 190
 const postingBytes = 10
@@ -38,33 +43,41 @@ const spaceless = String.raw`\p{Script=Han}\p{Script=Hiragana}\p{Script=Katakana
 const wordPattern = new RegExp(`[${spaceless}]+|[\\p{L}\\p{N}]+`, 'gu')
 const isSpaceless = new RegExp(`^[${spaceless}]`, 'u')
 const asciiWord = /[a-z0-9]+/g
-/** Also matches single words: a pattern for identifiers alone would read a long word again from each of its letters. */
+/**
+ * Also matches plain words, because a pattern for identifiers alone would rescan a long word from each of its letters.
+ */
 const wordOrIdentifier = /[\p{L}\p{N}]+(?:[-_.:/@#][\p{L}\p{N}]+)*/gu
-/** Such as `order-42`, `config.ts` or `ada@example.com`. They are found whole and by their parts. */
+/**
+ * Matches identifiers such as `order-42`, `config.ts` or `ada@example.com`, which are indexed both whole and by their
+ * components.
+ */
 const isIdentifier = /[-_.:/@#]/
 const isAscii = /^[\0-\x7f]*$/
-const hissing = /(?:ss|x|z|ch|sh)es$/
+const sibilantPlural = /(?:ss|x|z|ch|sh)es$/
 const plural = /[^su]s$/
-const doubled = /([bdgmnprt])\1$/
+const doubledConsonant = /([bdgmnprt])\1$/
 
-/** English words that a question has, whatever it asks for. Left out of queries, they raise the recall from 0.57 to 0.61 (`npm run bench -- recall`). */
-export const commonWords: ReadonlySet<string> = new Set(
+/**
+ * English words that occur in any question. Dropping them from queries raises recall from 0.57 to 0.61 (`npm run bench
+ * -- recall`).
+ */
+export const stopWords: ReadonlySet<string> = new Set(
   `a an and are as at be been but by did do does for from had has have he her him his how i in is it its me my of on or our she so that the their them they this
   to was we were what when where which who whom whose why will with would you your`.split(/\s+/),
 )
 
 /**
- * The words of a text without case and accents. Scripts that put no spaces between words are compared by pairs of
- * characters.
+ * Splits a text into lower-case words without accents. Scripts that do not separate words with spaces are split into
+ * character bigrams.
  */
-export function wordsOf(text: string): string[] {
-  const lower = text.slice(0, textCharacters).toLowerCase()
+export function tokenize(text: string): string[] {
+  const lower = text.slice(0, maxTextCharacters).toLowerCase()
   const plain = isAscii.test(lower) ? lower : withoutAccents(lower)
   const words = isAscii.test(plain)
     ? (plain.match(asciiWord) ?? [])
-    : (plain.match(wordPattern) ?? []).flatMap((word) => (isSpaceless.test(word) ? pairsOf(Array.from(word)) : word))
+    : (plain.match(wordPattern) ?? []).flatMap((word) => (isSpaceless.test(word) ? bigrams(Array.from(word)) : word))
   const identifiers = (plain.match(wordOrIdentifier) ?? []).filter((word) => isIdentifier.test(word))
-  return [...words, ...identifiers].map((word) => word.slice(0, wordCharacters))
+  return [...words, ...identifiers].map((word) => word.slice(0, maxWordCharacters))
 }
 
 function withoutAccents(text: string): string {
@@ -74,30 +87,34 @@ function withoutAccents(text: string): string {
     .normalize('NFC')
 }
 
-function pairsOf(characters: readonly string[]): string[] {
+function bigrams(characters: readonly string[]): string[] {
   if (characters.length < 2) return [...characters]
   return characters.slice(1).map((character, at) => `${characters[at]}${character}`)
 }
 
-/** Drops the commonest English endings, so that `painted`, `painting` and `paints` are one word. */
+/** Strips the most common English suffixes, so that `painted`, `painting` and `paints` share a stem. */
 export function stemOf(word: string): string {
   if (word.length < 4 || isIdentifier.test(word)) return word
-  const one = singular(word)
-  if (one.length < 5) return one
-  const base = one.endsWith('ing') ? one.slice(0, -3) : one.endsWith('ed') ? one.slice(0, -2) : one
-  if (base !== one) return doubled.test(base) ? base.slice(0, -1) : base
-  return one.endsWith('e') ? one.slice(0, -1) : one
+  const singularForm = singular(word)
+  if (singularForm.length < 5) return singularForm
+  const base = singularForm.endsWith('ing')
+    ? singularForm.slice(0, -3)
+    : singularForm.endsWith('ed')
+      ? singularForm.slice(0, -2)
+      : singularForm
+  if (base !== singularForm) return doubledConsonant.test(base) ? base.slice(0, -1) : base
+  return singularForm.endsWith('e') ? singularForm.slice(0, -1) : singularForm
 }
 
 function singular(word: string): string {
   if (word.endsWith('ies') && word.length > 4) return `${word.slice(0, -3)}y`
-  if (hissing.test(word)) return word.slice(0, -2)
+  if (sibilantPlural.test(word)) return word.slice(0, -2)
   return plural.test(word) ? word.slice(0, -1) : word
 }
 
 type Postings = number[]
 
-/** One word of a query: the texts that have it, and how much it counts. */
+/** One term of a query: its postings lists and its weight. */
 interface Term {
   readonly lists: readonly Postings[]
   readonly weight: number
@@ -105,13 +122,18 @@ interface Term {
 
 export class WordIndex {
   readonly #postings = new Map<string, Postings>()
-  /** By stem: the lists of the words that differ from it. */
+  /** By stem: the postings lists of the words that differ from their stem. */
   readonly #forms = new Map<string, Postings[]>()
-  /** All words, each after a line break. Searching one long string for a part is much faster than searching many short ones. */
+  /**
+   * All words, each preceded by a newline. A substring search in one long string is much faster than in many short
+   * ones.
+   */
   #vocabulary = ''
-  /** The number of words of each text, and one more. 0 if there is no text. */
+  /** The word count of each text plus one, or 0 if there is no such text. */
   readonly #lengths: number[] = []
-  /** Scores are whole numbers. The sum of fractions depends on their order, which differs between nodes. */
+  /**
+   * Scores are integers, because a floating-point sum depends on the order of its terms, which differs between nodes.
+   */
   #scores = new Int32Array(1024)
   #count = 0
   #words = 0
@@ -121,16 +143,16 @@ export class WordIndex {
     return this.#count
   }
 
-  /** Returns how many bytes of memory it takes, approximately. */
+  /** Indexes a text and returns its approximate memory use in bytes. */
   add(at: number, text: string): number {
-    const words = wordsOf(text).slice(0, textWords)
+    const words = tokenize(text).slice(0, maxTextWords)
     const counts = new Map<string, number>()
     for (const word of words) counts.set(word, (counts.get(word) ?? 0) + 1)
     let bytes = textBytes
     for (const [word, count] of counts) {
-      const posting = (at << countBits) | Math.min(count, mostCounted)
+      const posting = (at << countBits) | Math.min(count, maxTermFrequency)
       const list = this.#postings.get(word)
-      if (list === undefined) this.#learn(word, posting)
+      if (list === undefined) this.#addWord(word, posting)
       else list.push(posting)
       bytes += list === undefined ? wordBytes : postingBytes
     }
@@ -141,8 +163,8 @@ export class WordIndex {
     return bytes
   }
 
-  #learn(word: string, first: number): void {
-    // A list that begins with its first number has room for no more. Most words are in one text.
+  #addWord(word: string, first: number): void {
+    // An array literal allocates no spare capacity, and most words occur in only one text.
     const list: Postings = [first]
     this.#postings.set(word, list)
     this.#vocabulary += `\n${word}`
@@ -162,102 +184,114 @@ export class WordIndex {
   }
 
   /**
-   * The score of each text by its number, until the next search. With `isWanted`, the others have no part in it: how rare a word is, and how long a usual
-   * text, follows from the wanted ones alone. So a score tells nothing about texts that its reader may not read.
+   * Returns the score of each text by its number, valid until the next search. Texts that `filter` excludes have no
+   * influence: word rarity and average length are computed over the included texts alone. A score therefore reveals
+   * nothing about texts that the caller may not read.
    */
-  scores(query: string, isWanted?: Wanted): Float64Array {
+  scores(query: string, filter?: TextFilter): Float64Array {
     const lengths = this.#lengths
-    const all = lengths.length
-    if (this.#scores.length < all) this.#scores = new Int32Array(all * 2)
-    const scores = this.#scores.fill(0, 0, all)
-    const living: Wanted = (at) => lengths[at] !== 0 && (isWanted === undefined || isWanted(at))
+    const total = lengths.length
+    if (this.#scores.length < total) this.#scores = new Int32Array(total * 2)
+    const scores = this.#scores.fill(0, 0, total)
+    const isLive: TextFilter = (at) => lengths[at] !== 0 && (filter === undefined || filter(at))
     let [count, words] = [this.#count, this.#words]
-    if (isWanted !== undefined) {
+    if (filter !== undefined) {
       count = words = 0
-      for (let at = 0; at < all; at++) {
-        if (!living(at)) continue
+      for (let at = 0; at < total; at++) {
+        if (!isLive(at)) continue
         count++
         words += lengths[at]! - 1
       }
     }
     const mean = Math.max(1, words / Math.max(1, count))
     const norms = Float64Array.from(
-      { length: textWords + 2 },
-      (_, length) => repetition * (1 - lengthShare + (lengthShare * (length - 1)) / mean),
+      { length: maxTextWords + 2 },
+      (_, length) => bm25K1 * (1 - bm25B + (bm25B * (length - 1)) / mean),
     )
-    for (const { lists, weight } of this.#termsOf(query, count, living)) {
+    for (const { lists, weight } of this.#termsOf(query, count, isLive)) {
       for (const list of lists) {
         for (const posting of list) {
           const at = posting >>> countBits
-          const times = posting & mostCounted
+          const times = posting & maxTermFrequency
           scores[at]! += (weight * times) / (times + norms[lengths[at]!]!)
         }
       }
     }
-    const shares = new Float64Array(all)
-    for (let at = 0; at < all; at++) if (scores[at] !== 0 && living(at)) shares[at] = scores[at]! / wholeScore
-    return shares
+    const result = new Float64Array(total)
+    for (let at = 0; at < total; at++) if (scores[at] !== 0 && isLive(at)) result[at] = scores[at]! / scoreScale
+    return result
   }
 
-  /** The numbers of the texts that have all of these words, also of some that were removed. */
+  /** Returns the numbers of the texts that contain all of these words. The result may include removed texts. */
   having(words: readonly string[]): readonly number[] {
     const [first = new Set<number>(), ...others] = words.map(
       (word) => new Set(this.#listsOf(word).flatMap((list) => list.map((posting) => posting >>> countBits))),
     )
-    return [...first].filter((at) => others.every((one) => one.has(at)))
+    return [...first].filter((at) => others.every((texts) => texts.has(at)))
   }
 
-  #termsOf(query: string, count: number, living: Wanted): Term[] {
-    const all = [...new Set(wordsOf(query).slice(0, queryWords))]
+  #termsOf(query: string, count: number, isLive: TextFilter): Term[] {
+    const all = [...new Set(tokenize(query).slice(0, maxQueryWords))]
     const isShort =
-      (query.slice(0, textCharacters).match(/\S+/g) ?? []).length <= fewWords && all.length <= 2 * fewWords
-    const telling = all.filter((word) => !commonWords.has(word))
+      (query.slice(0, maxTextCharacters).match(/\S+/g) ?? []).length <= shortQueryWords &&
+      all.length <= 2 * shortQueryWords
+    const distinctive = all.filter((word) => !stopWords.has(word))
     const read = new Set<Postings>()
-    return (telling.length === 0 ? all : telling).flatMap((word) => {
+    return (distinctive.length === 0 ? all : distinctive).flatMap((word) => {
       const lists = this.#listsOf(word).filter((list) => !read.has(list))
       for (const list of lists) read.add(list)
-      const found = foundIn(lists, living)
-      const term = { lists, weight: weightOf(found, count) }
-      if (!isShort || (word.length < shortestPart && all.length > 1)) return [term]
-      const longer = this.#longer(word, living).filter((list) => !read.has(list))
+      const frequency = documentFrequency(lists, isLive)
+      const term = { lists, weight: weightOf(frequency, count) }
+      if (!isShort || (word.length < minSubstringLength && all.length > 1)) return [term]
+      const longer = this.#substringMatches(word, isLive).filter((list) => !read.has(list))
       // A rare longer word must not outrank the word itself.
       const parts = longer.map((list) => ({
         lists: [list],
-        weight: partWeight * weightOf(Math.max(found, foundIn([list], living)), count),
+        weight: substringWeight * weightOf(Math.max(frequency, documentFrequency([list], isLive)), count),
       }))
       return [term, ...parts]
     })
   }
 
-  /** The lists of all words with the same stem. */
+  /** Returns the postings lists of all words with the same stem. */
   #listsOf(word: string): Postings[] {
     const stem = stemOf(word)
     const own = this.#postings.get(stem)
     return own === undefined ? (this.#forms.get(stem) ?? []) : [own, ...(this.#forms.get(stem) ?? [])]
   }
 
-  /** The lists of the words that contain this part. Those of no living text take no place of others. */
-  #longer(part: string, living: Wanted): Postings[] {
-    const all = this.#vocabulary
-    const found: Postings[] = []
-    for (let at = all.indexOf(part); at >= 0 && found.length < mostLonger;) {
-      const end = all.indexOf('\n', at)
-      const list = this.#postings.get(all.slice(all.lastIndexOf('\n', at) + 1, end < 0 ? undefined : end))!
-      if (list.some((posting) => living(posting >>> countBits))) found.push(list)
-      at = end < 0 ? end : all.indexOf(part, end)
+  /**
+   * Returns the postings lists of the words that contain `part`. Words that occur in no live text do not count toward
+   * the limit.
+   */
+  #substringMatches(part: string, isLive: TextFilter): Postings[] {
+    const vocabulary = this.#vocabulary
+    const matches: Postings[] = []
+    for (let at = vocabulary.indexOf(part); at >= 0 && matches.length < maxSubstringMatches;) {
+      const end = vocabulary.indexOf('\n', at)
+      const list = this.#postings.get(
+        vocabulary.slice(vocabulary.lastIndexOf('\n', at) + 1, end < 0 ? undefined : end),
+      )!
+      if (list.some((posting) => isLive(posting >>> countBits))) matches.push(list)
+      at = end < 0 ? end : vocabulary.indexOf(part, end)
     }
-    return found
+    return matches
   }
 }
 
-/** A word of `found` texts among `count` counts the more, the rarer it is. */
-function weightOf(found: number, count: number): number {
-  return wholeScore * (repetition + 1) * Math.log(1 + Math.max(0, count - found + 0.5) / (found + 0.5))
+/**
+ * Returns the BM25 weight (scaled IDF) of a word that occurs in `frequency` of `count` texts. Rarer words weigh more.
+ */
+function weightOf(frequency: number, count: number): number {
+  return scoreScale * (bm25K1 + 1) * Math.log(1 + Math.max(0, count - frequency + 0.5) / (frequency + 0.5))
 }
 
-/** Removed texts do not count, so that nodes with the same texts rank them alike. */
-function foundIn(lists: readonly Postings[], living: Wanted): number {
-  let found = 0
-  for (const list of lists) for (const posting of list) if (living(posting >>> countBits)) found++
-  return found
+/**
+ * Counts the postings of live texts. Removed texts are excluded, so that nodes with the same texts rank them
+ * identically.
+ */
+function documentFrequency(lists: readonly Postings[], isLive: TextFilter): number {
+  let frequency = 0
+  for (const list of lists) for (const posting of list) if (isLive(posting >>> countBits)) frequency++
+  return frequency
 }

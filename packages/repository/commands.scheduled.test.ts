@@ -10,7 +10,7 @@ import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest'
 import { daemon, skein, type Daemon } from '../../test/support/cli/cli.test-kit.ts'
 import { connect } from '../client/index.ts'
 import { ClientTasks } from '../client/tasks.ts'
-import { usualLeaseMs } from '../../src/base/lease.ts'
+import { defaultLeaseMs } from '../../src/base/lease.ts'
 import { openNode } from '../../src/index.ts'
 import { newFleetKey } from '../../src/node/security/fleet-key.ts'
 import { AgentSession } from './agent-session.ts'
@@ -186,7 +186,7 @@ test('an agent that has slept hears at its next step that its issue is lost', as
   onTestFinished(() => void vi.restoreAllMocks())
   expect(await ann.take('1')).toContain('You have issue 1')
   await person.space(told.space).tasks.answer('issue/1', 'drop')
-  const wakesMs = Date.now() + usualLeaseMs + 1
+  const wakesMs = Date.now() + defaultLeaseMs + 1
   vi.spyOn(Date, 'now').mockReturnValue(wakesMs)
   const step = await ann.hook({ event: 'PreToolUse', tool: 'Bash', command: 'npm test' })
   expect(JSON.stringify(step)).toMatch(/deny.*issue 1 went to eve/)

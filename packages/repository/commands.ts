@@ -1,31 +1,39 @@
-/** Coding agents in a git repository. */
+/** CLI commands that coordinate coding agents in a git repository. */
 import { existsSync, mkdirSync, readFileSync, readdirSync, rmSync, rmdirSync, writeFileSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { delimiter, dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { countText, durationText } from '../../src/base/readable.ts'
 import { clientFiles, costFile, type ClientFile } from './client-files.ts'
-import { dirFor, fleetDirOf, fleetKeyIn, keepFleet, leaveFleet, spaceIn, spaceAt } from '../cli/fleet-dir.ts'
+import {
+  dataDirForFleet,
+  fleetDirOf,
+  fleetKeyIn,
+  saveFleetAccess,
+  leaveFleet,
+  readRepositorySpace,
+  spaceAt,
+} from '../cli/fleet-dir.ts'
 import { remoteFleet } from './remote-fleet.ts'
 import { worktreeOf } from '../cli/git.ts'
 import type { Welcome } from './invitation.ts'
 import { issueName, newIssue, slugOf } from './at-work.ts'
 import { inputText } from '../cli/files.ts'
 import { issue } from './words.ts'
-import type { AnswerOf } from '../../src/service/calls.ts'
-import { OutOfReach, Refused, UsageError, type Call, type Command } from '../cli/command.ts'
+import type { ResponseOf } from '../../src/service/calls.ts'
+import { UnreachableError, CommandRejectedError, UsageError, type Call, type Command } from '../cli/command.ts'
 import { quoted } from '../cli/program.ts'
 
-/** Throws at a file in another encoding, which would be damaged. */
+/** Throws on a file in another encoding, which rewriting would corrupt. */
 const utf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 
-async function repositoryHere(call: Call): Promise<{ readonly root: string; readonly space: string }> {
+async function currentRepository(call: Call): Promise<{ readonly root: string; readonly space: string }> {
   const cwd = process.cwd()
   const root = worktreeOf(cwd)
   const space = await spaceAt(root ?? cwd)
   if (root === undefined || space === undefined) {
-    const why = root === undefined ? 'is in no worktree of a git repository' : 'has neither a remote nor a commit'
-    throw new UsageError(`${root ?? cwd} ${why}`)
+    const reason = root === undefined ? 'is in no worktree of a git repository' : 'has neither a remote nor a commit'
+    throw new UsageError(`${root ?? cwd} ${reason}`)
   }
   return { root, space: call.environment['SKEIN_SPACE'] || space }
 }
@@ -34,29 +42,36 @@ function isInPath(name: string, { PATH = '' }: Call['environment']): boolean {
   return PATH.split(delimiter).some((dir) => ['', '.cmd'].some((ending) => existsSync(join(dir, name + ending))))
 }
 
-/** A member looks for newcomers every 10 s. */
-const answerMs = 60_000
+/** How long to wait for a member to respond. Members check for join requests every 10 s. */
+const joinTimeoutMs = 60_000
 const invitationMs = 3_600_000
 
-/** Everybody who may push to the remote may take part in the fleet. Without it, the agents of this machine have a node of their own. */
-async function joinFleet(call: Call, root: string, own: string): Promise<string> {
+/**
+ * Joins or founds the repository's fleet, which is open to anyone who may push to the remote. Without a fleet, this
+ * machine's agents get a standalone node.
+ */
+async function joinFleet(call: Call, root: string, localSpace: string): Promise<string> {
   const before = fleetDirOf(root)
-  const dir = before ?? dirFor(own)
+  const dir = before ?? dataDirForFleet(localSpace)
   const key = fleetKeyIn(dir)
-  keepFleet(root, dir, { ...(key !== undefined && { key }), space: spaceIn(dir) ?? own })
+  saveFleetAccess(root, dir, { ...(key !== undefined && { key }), space: readRepositorySpace(dir) ?? localSpace })
   if (key !== undefined)
     return `This machine takes part${before === undefined ? ', also with this clone' : ' already'}.`
   if (call.has('local')) return 'Only the agents of this machine share work.'
   try {
-    const late = AbortSignal.timeout(answerMs)
-    const waits = (): void =>
+    const timeout = AbortSignal.timeout(joinTimeoutMs)
+    const onWaiting = (): void =>
       call.screen.complain('Waiting for a member, for a minute at most. A machine that takes part has to be on.')
     const [{ findNode }, { endNode }] = await Promise.all([
       import('../cli/reach-node.ts'),
       import('../client/start-node.ts'),
     ])
-    const { isNew, ...fleet } = await remoteFleet(root).enter(own, waits, AbortSignal.any([call.stop, late]))
-    keepFleet(root, dir, fleet)
+    const { isNew, ...fleet } = await remoteFleet(root).enter(
+      localSpace,
+      onWaiting,
+      AbortSignal.any([call.stop, timeout]),
+    )
+    saveFleetAccess(root, dir, fleet)
     await endNode(dir)
     // The next command waits for the node.
     await findNode(call, { isPatient: false })
@@ -64,20 +79,24 @@ async function joinFleet(call: Call, root: string, own: string): Promise<string>
       ? 'You are the first. On another machine, run `skein init` in its clone.'
       : 'A member has let this machine in. Its agents share work with those of the others.'
   } catch (error) {
-    const isLate = (error as Error).name === 'AbortError'
+    const isTimeout = (error as Error).name === 'AbortError'
     const advice = 'no member has answered. Run any command of `skein` in a clone that takes part'
-    const why = isLate ? advice : (error as Error).message
-    return `Only the agents of this machine share work: ${why}. \`skein init\` tries again.`
+    const reason = isTimeout ? advice : (error as Error).message
+    return `Only the agents of this machine share work: ${reason}. \`skein init\` tries again.`
   }
 }
 
-/** Changes the settings of the clients, or takes the changes back. */
-function changeClients(root: string, isRemoved: boolean, hasCosts: boolean): { changed: string[]; left: string[] } {
+/** Adds Skein to the clients' settings, or removes it. */
+function updateClientSettings(
+  root: string,
+  isRemoved: boolean,
+  hasCosts: boolean,
+): { changed: string[]; left: string[] } {
   const changed: string[] = []
   const left: string[] = []
   const write = (dir: string, { path, change, byHand }: ClientFile): void => {
     const file = join(dir, path)
-    const shown = dir === root ? path : join('~', path)
+    const displayPath = dir === root ? path : join('~', path)
     try {
       const before = existsSync(file) ? utf8.decode(readFileSync(file)) : undefined
       const after = change(before, isRemoved)
@@ -89,10 +108,10 @@ function changeClients(root: string, isRemoved: boolean, hasCosts: boolean): { c
         mkdirSync(dirname(file), { recursive: true })
         writeFileSync(file, after)
       }
-      changed.push(shown)
+      changed.push(displayPath)
     } catch (error) {
       const hint = isRemoved ? '' : ` Add this by hand:\n${byHand}`
-      left.push(`${shown} was left as it is: ${(error as Error).message}.${hint}`)
+      left.push(`${displayPath} was left as it is: ${(error as Error).message}.${hint}`)
     }
   }
   for (const file of clientFiles) write(root, file)
@@ -100,33 +119,36 @@ function changeClients(root: string, isRemoved: boolean, hasCosts: boolean): { c
   return { changed, left }
 }
 
-/** The node of the fleet meets a member, and remembers all. */
-async function meet({ key, space, node, addresses }: Welcome, call: Call): Promise<string> {
-  const dir = dirFor(key)
-  keepFleet(process.cwd(), dir, { key, space })
+/**
+ * Connects the fleet's local node to the inviting member, through which it learns of all others. Returns a live
+ * member's name.
+ */
+async function connectToInviter({ key, space, node, addresses }: Welcome, call: Call): Promise<string> {
+  const dir = dataDirForFleet(key)
+  saveFleetAccess(process.cwd(), dir, { key, space })
   const [{ nodeOfFleet }, { shareNode }] = await Promise.all([
     import('../cli/reach-node.ts'),
     import('../client/open-or-connect.ts'),
   ])
   const client = await shareNode({ ...(await nodeOfFleet(dir, call.environment)), join: addresses })
   try {
-    // A node that runs already has not read `join`.
+    // A node that is already running has not read `join`.
     for (const address of addresses) if (node) await client.call('meetPeer', { node, address })
-    for (const untilMs = Date.now() + answerMs; Date.now() < untilMs && !call.stop.aborted; await sleep(200)) {
-      const found = (await client.status()).peers.find(({ state }) => state === 'alive')
-      if (found !== undefined) return found.name ?? found.node
+    for (const untilMs = Date.now() + joinTimeoutMs; Date.now() < untilMs && !call.stop.aborted; await sleep(200)) {
+      const peer = (await client.status()).peers.find(({ state }) => state === 'alive')
+      if (peer !== undefined) return peer.name ?? peer.node
     }
   } finally {
     await client.close()
   }
-  throw new OutOfReach(
+  throw new UnreachableError(
     'unreachable',
     `no member answers at ${addresses.join(', ')}`,
     'Check the network, and ask for another invitation.',
   )
 }
 
-function fleetHere(root: string): { readonly dir: string; readonly key: string } {
+function currentFleet(root: string): { readonly dir: string; readonly key: string } {
   const dir = fleetDirOf(root)
   const key = fleetKeyIn(dir)
   if (dir !== undefined && key !== undefined) return { dir, key }
@@ -134,7 +156,7 @@ function fleetHere(root: string): { readonly dir: string; readonly key: string }
 }
 
 async function renewKey(root: string, space: string): Promise<string> {
-  keepFleet(root, fleetHere(root).dir, { key: await remoteFleet(root).renew(space), space })
+  saveFleetAccess(root, currentFleet(root).dir, { key: await remoteFleet(root).renew(space), space })
   return 'The fleet has a new key. The other machines get it within a few minutes, if they may push. Invite the others again.'
 }
 
@@ -154,14 +176,14 @@ export const repositoryCommands: readonly Command[] = [
     examples: ['skein init', 'skein init --remove'],
     local: true,
     async run(call) {
-      const { root, space: known } = await repositoryHere(call)
+      const { root, space: currentSpace } = await currentRepository(call)
       const isRemoved = call.has('remove')
-      if (call.has('new-key')) return { data: { space: known }, text: await renewKey(root, known) }
-      const { changed, left } = changeClients(root, isRemoved, call.has('cost'))
+      if (call.has('new-key')) return { data: { space: currentSpace }, text: await renewKey(root, currentSpace) }
+      const { changed, left } = updateClientSettings(root, isRemoved, call.has('cost'))
       if (isRemoved) leaveFleet(root)
-      const joined = isRemoved ? [] : [await joinFleet(call, root, known)]
-      // The first member has named it.
-      const { space } = await repositoryHere(call)
+      const joined = isRemoved ? [] : [await joinFleet(call, root, currentSpace)]
+      // Read the space again, because the fleet's founder chose its name.
+      const { space } = await currentRepository(call)
       const name = space.replace('repo/', '')
       const files = changed.length === 0 ? 'Nothing had to be changed.' : `Changed: ${changed.join('  ')}`
       const next = [
@@ -172,10 +194,10 @@ export const repositoryCommands: readonly Command[] = [
           ? []
           : ['The agents start the command `skein`, which is not in your PATH yet: install it first.']),
       ]
-      const says = isRemoved
+      const summary = isRemoved
         ? [`Agents in ${name} no longer share who does what.`, files]
         : [`Agents in ${name} now share who does what.`, files, ...joined, ...next]
-      return { data: { space, changed, left }, text: [...says, ...left].join('\n'), yes: left.length === 0 }
+      return { data: { space, changed, left }, text: [...summary, ...left].join('\n'), yes: left.length === 0 }
     },
   },
   {
@@ -186,7 +208,7 @@ export const repositoryCommands: readonly Command[] = [
     options: { file: { takes: 'FILE', help: 'A file with an issue on each line.' } },
     examples: ["skein issue 'Slow search'", 'skein issue --file issues.txt', 'grep -rn TODO src | skein issue'],
     async run(call) {
-      const { space } = await repositoryHere(call)
+      const { space } = await currentRepository(call)
       const [typed, file] = [call.args.join(' '), call.text('file')]
       if (typed === '' && file === undefined && process.stdin.isTTY) throw new UsageError('TITLE is missing')
       const lines = typed === '' ? (await inputText(file)).split('\n') : [typed]
@@ -195,8 +217,10 @@ export const repositoryCommands: readonly Command[] = [
       for (const title of titles) {
         const name = slugOf(title)
         if (name === '') throw new UsageError(`${JSON.stringify(title)} has neither a letter nor a number`)
-        const answer = await call.client().call('addTask', { space, task: `${issueName}/${name}`, ...newIssue(title) })
-        data.push({ issue: name, added: answer.added })
+        const response = await call
+          .client()
+          .call('addTask', { space, task: `${issueName}/${name}`, ...newIssue(title) })
+        data.push({ issue: name, added: response.added })
       }
       const text = data.map(({ issue: name, added }) => `${added ? 'entered' : 'known already'}: ${name}`).join('\n')
       return { data, text, note: 'Tell your agents to fix the open issues, or one by its name.' }
@@ -209,8 +233,8 @@ export const repositoryCommands: readonly Command[] = [
     examples: ['skein invite'],
     local: true,
     async run(call) {
-      const { root, space } = await repositoryHere(call)
-      const { key } = fleetHere(root)
+      const { root, space } = await currentRepository(call)
+      const { key } = currentFleet(root)
       const [{ invite }, { reach, listenOf }, { atEachAddress }] = await Promise.all([
         import('./invitation.ts'),
         import('../cli/reach-node.ts'),
@@ -221,9 +245,9 @@ export const repositoryCommands: readonly Command[] = [
         const addresses = atEachAddress((await client.status()).listening)
         const ready = (line: string): void =>
           call.screen.line(`On the other machine, within an hour:\n\n  skein join ${line}\n`)
-        const late = AbortSignal.timeout(invitationMs)
+        const timeout = AbortSignal.timeout(invitationMs)
         const listen = listenOf(call.environment).replace(/\d+$/, '0')
-        await invite({ key, space, node: client.node, addresses }, listen, ready, AbortSignal.any([call.stop, late]))
+        await invite({ key, space, node: client.node, addresses }, listen, ready, AbortSignal.any([call.stop, timeout]))
       } finally {
         await client.close()
       }
@@ -242,15 +266,15 @@ export const repositoryCommands: readonly Command[] = [
       let [key, space, member] = ['', '', '']
       const join = async (welcome: Welcome): Promise<void> => {
         ;({ key, space } = welcome)
-        member = await meet(welcome, call)
+        member = await connectToInviter(welcome, call)
       }
       await acceptInvitation(call.args[0] ?? '', join, call.stop)
       const met = `This machine takes part in ${space.replace('repo/', '')}, and has met ${member}.`
-      // The one who invites has chosen the name.
-      const start = `SKEIN_DIR=${dirFor(key)} SKEIN_SPACE=${quoted(space)} skein mcp --repository`
+      // The inviter chose the name of the space.
+      const start = `SKEIN_DIR=${dataDirForFleet(key)} SKEIN_SPACE=${quoted(space)} skein mcp --repository`
       if (root === undefined)
         return { data: { space, member }, text: `${met}\nStart the tools of an agent here with: ${start}` }
-      const { left } = changeClients(root, false, false)
+      const { left } = updateClientSettings(root, false, false)
       return { data: { space, member, left }, text: [met, ...left].join('\n'), yes: left.length === 0 }
     },
   },
@@ -259,14 +283,14 @@ export const repositoryCommands: readonly Command[] = [
     says: 'list the coding agents of this git repository, with their issues, branches and files',
     examples: ['skein now', 'skein now --json'],
     async run(call) {
-      const { space } = await repositoryHere(call)
-      const none: AnswerOf<'atWork'> = { agents: [], shared: [], free: 0 }
+      const { space } = await currentRepository(call)
+      const none: ResponseOf<'atWork'> = { agents: [], shared: [], free: 0 }
       const data = await call
         .client()
         .call('atWork', { space })
         .catch((error: unknown) => {
-          // Nobody has written to the space yet.
-          if (error instanceof Refused && error.code === 'not_found') return none
+          // The space does not exist until its first write.
+          if (error instanceof CommandRejectedError && error.code === 'not_found') return none
           throw error
         })
       const nowMs = Date.now()

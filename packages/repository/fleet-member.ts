@@ -1,6 +1,7 @@
 /**
- * A machine in the fleet of a repository, at the git remote: lets newcomers in, finds the other machines, and tells the agents of this one which of them
- * cannot be reached. It is part of the node's process, so machines join while no agent runs.
+ * Maintains this machine's membership in a repository's fleet through the git remote: admits joining machines,
+ * discovers the other members, and tells local agents which of them are unreachable. It runs in the node's process, so
+ * machines can join while no agent is running.
  */
 import { hostname } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -8,26 +9,26 @@ import type { SkeinNode } from '../../src/node/node.ts'
 import { remoteAgent } from './at-work.ts'
 import type { NodeId } from '../../src/wire/frame.ts'
 import { isBucket } from '../../src/wire/names.ts'
-import { fleetKeyIn, keepFleet } from '../cli/fleet-dir.ts'
-import { remoteFleet, type Place, type RemoteFleet } from './remote-fleet.ts'
+import { fleetKeyIn, saveFleetAccess } from '../cli/fleet-dir.ts'
+import { remoteFleet, type MemberLocation, type RemoteFleet } from './remote-fleet.ts'
 import { someMachines } from './words.ts'
 
-const lookEveryMs = 10_000
+const pollIntervalMs = 10_000
 
-/** A presence has at most 4 kB. */
-const mostAway = 20
+/** A presence value is limited to 4 kB. */
+const maxUnreachable = 20
 
-/** For so long a machine waits for a member that lets it in. */
-const enterMs = 60_000
+/** How long a machine waits for a member to admit it. */
+const joinTimeoutMs = 60_000
 
-/** The node has read the git remote a few seconds after its start, if there is a network. Guesses. */
-const linksMs = 5_000
-const readMs = 3_000
-const lookAgainMs = 100
+/** Given a network, the node has read the git remote within a few seconds of starting. Untuned. */
+const linkTimeoutMs = 5_000
+const syncTimeoutMs = 3_000
+const linkPollMs = 100
 
 export interface RepositoryOfFleet {
   readonly space: string
-  /** The remote may be a fork, with another fleet. */
+  /** Whether this machine joined by invitation. Its remote may then be a fork with a different fleet. */
   readonly isInvited: boolean
 }
 
@@ -35,81 +36,85 @@ export class FleetMember {
   readonly #node: SkeinNode
   readonly #dir: string
   readonly #clone: string
-  #of: RepositoryOfFleet
+  #repository: RepositoryOfFleet
   readonly #remote: RemoteFleet
-  readonly #told = new Set<string>()
-  #hasRead = false
-  #newcomers = 0
+  readonly #announcedAddresses = new Set<string>()
+  #hasSynced = false
+  #admissions = 0
 
-  /** `clone` is where the remote is configured. */
-  constructor(node: SkeinNode, dir: string, clone: string, of: RepositoryOfFleet) {
+  /** `clone` is the directory in which the remote is configured. */
+  constructor(node: SkeinNode, dir: string, clone: string, repository: RepositoryOfFleet) {
     this.#node = node
     this.#dir = dir
     this.#clone = clone
-    this.#of = of
+    this.#repository = repository
     this.#remote = remoteFleet(clone)
   }
 
-  /** Looks at the remote until the signal. The fleet key beside the data directory may become another one. */
+  /** Polls the remote until the signal aborts. This may replace the fleet key stored beside the data directory. */
   async tend(signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
-      const pause = sleep(lookEveryMs, undefined, { signal }).catch(() => undefined)
-      // The node may close meanwhile, and a fault here must not end it.
-      await this.#look(signal).catch(() => undefined)
+      const pause = sleep(pollIntervalMs, undefined, { signal }).catch(() => undefined)
+      // The node may close meanwhile, and a failure here must not bring it down.
+      await this.#poll(signal).catch(() => undefined)
       await pause
     }
   }
 
-  async #look(signal: AbortSignal): Promise<void> {
-    const places = await this.#tend(signal).catch(() => undefined)
-    // Without the remote, nobody knows all members.
-    const away = (): readonly string[] => (places ? this.#awayOf(places).map(([, { host }]) => host) : [someMachines])
+  async #poll(signal: AbortSignal): Promise<void> {
+    const members = await this.#refreshMembers(signal).catch(() => undefined)
+    // Without the remote, the full membership is unknown.
+    const unreachable = (): readonly string[] =>
+      members ? this.#unreachableOf(members).map(([, { host }]) => host) : [someMachines]
     // A founder has nothing to read.
-    if (!this.#hasRead && (places?.size !== 0 || this.#of.isInvited)) await this.#read(away, signal)
-    this.#hasRead = true
+    if (!this.#hasSynced && (members?.size !== 0 || this.#repository.isInvited))
+      await this.#initialSync(unreachable, signal)
+    this.#hasSynced = true
     if (signal.aborted) return
-    const presence = this.#node.space(this.#of.space).as({ agent: remoteAgent }).presence
-    presence.set({ away: away().slice(0, mostAway) }, { ttlMs: enterMs * 2 })
+    const presence = this.#node.space(this.#repository.space).as({ agent: remoteAgent }).presence
+    presence.set({ away: unreachable().slice(0, maxUnreachable) }, { ttlMs: joinTimeoutMs * 2 })
   }
 
-  #awayOf(places: ReadonlyMap<string, Place>): readonly (readonly [string, Place])[] {
+  #unreachableOf(members: ReadonlyMap<string, MemberLocation>): readonly (readonly [string, MemberLocation])[] {
     const alive = new Set(this.#node.peers.list().flatMap(({ node, state }) => (state === 'alive' ? [node] : [])))
-    return [...places].filter(([id]) => !alive.has(id))
+    return [...members].filter(([id]) => !alive.has(id))
   }
 
-  /** The issues of machines that are off are in the git remote. Any other machine has everything. */
-  async #read(away: () => readonly string[], signal: AbortSignal): Promise<void> {
+  /**
+   * Waits for the initial sync. The issues of offline machines are in the git remote, and any one peer has everything.
+   */
+  async #initialSync(unreachable: () => readonly string[], signal: AbortSignal): Promise<void> {
     const isLinked = (): boolean => this.#node.peers.list().some(({ address, linked }) => linked && isBucket(address))
-    const untilMs = Date.now() + linksMs
-    while (Date.now() < untilMs && away().length > 0 && !isLinked()) await sleep(lookAgainMs)
-    await this.#node.synced({ peers: 1, timeoutMs: readMs, signal }).catch(() => undefined)
+    const untilMs = Date.now() + linkTimeoutMs
+    while (Date.now() < untilMs && unreachable().length > 0 && !isLinked()) await sleep(linkPollMs)
+    await this.#node.synced({ peers: 1, timeoutMs: syncTimeoutMs, signal }).catch(() => undefined)
   }
 
-  /** Lets newcomers in, and returns where the other members are. */
-  async #tend(signal: AbortSignal): Promise<ReadonlyMap<string, Place>> {
+  /** Admits joining machines, and returns the addresses of the other members. */
+  async #refreshMembers(signal: AbortSignal): Promise<ReadonlyMap<string, MemberLocation>> {
     const node = this.#node
-    const { space, isInvited } = this.#of
+    const { space, isInvited } = this.#repository
     const own = { host: hostname(), addresses: node.status().listening, space }
-    const places = await this.#remote.tend(() => fleetKeyIn(this.#dir) ?? '', node.id, isInvited ? undefined : own)
-    if (places === undefined) {
-      const late = AbortSignal.any([signal, AbortSignal.timeout(enterMs)])
-      const fleet = await this.#remote.enter(space, () => undefined, late)
-      if (fleet.space === space) keepFleet(this.#clone, this.#dir, fleet)
-      // The clone has the remote of another repository by now, whose fleet gets nothing of this one.
-      else this.#of = { space, isInvited: true }
+    const members = await this.#remote.tend(() => fleetKeyIn(this.#dir) ?? '', node.id, isInvited ? undefined : own)
+    if (members === undefined) {
+      const timeout = AbortSignal.any([signal, AbortSignal.timeout(joinTimeoutMs)])
+      const fleet = await this.#remote.enter(space, () => undefined, timeout)
+      if (fleet.space === space) saveFleetAccess(this.#clone, this.#dir, fleet)
+      // The clone's remote now belongs to another repository, whose fleet must receive none of this one's data.
+      else this.#repository = { space, isInvited: true }
       return new Map()
     }
-    if (this.#remote.newcomers > this.#newcomers) {
-      // They have no issues yet, and may reach nothing but the git remote, which gets most changes late.
-      void node.verify({ spaces: [space], timeoutMs: enterMs, signal }).catch(() => undefined)
-      this.#newcomers = this.#remote.newcomers
+    if (this.#remote.newcomers > this.#admissions) {
+      // Joining machines have no issues yet, and may reach only the git remote, which receives most changes late.
+      void node.verify({ spaces: [space], timeoutMs: joinTimeoutMs, signal }).catch(() => undefined)
+      this.#admissions = this.#remote.newcomers
     }
-    for (const [other, { addresses }] of this.#awayOf(places)) {
-      for (const address of addresses.filter((one) => !this.#told.has(one))) {
+    for (const [other, { addresses }] of this.#unreachableOf(members)) {
+      for (const address of addresses.filter((candidate) => !this.#announcedAddresses.has(candidate))) {
         node.network.feed({ kind: 'found', node: other as NodeId, address })
-        this.#told.add(address)
+        this.#announcedAddresses.add(address)
       }
     }
-    return places
+    return members
   }
 }

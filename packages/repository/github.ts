@@ -1,23 +1,24 @@
 /**
- * The issues of GitHub as tasks, through the command `gh` of the user. One agent of the repository at a time compares both. Without `gh`, or at
- * another host, nothing happens. Anybody can write an issue in a public repository, so those of strangers are no work until a maintainer has said so.
+ * Mirrors GitHub issues as tasks, using the user's `gh` command. One agent per repository syncs at a time. Without
+ * `gh`, or with another hosting service, it does nothing. Anyone can open an issue in a public repository, so an
+ * outsider's issue becomes a task only after a maintainer approves it.
  */
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { SkeinError } from '../../src/base/errors.ts'
-import { fieldsIn, jsonIn, listIn, textIn } from '../../src/base/value.ts'
-import { closedAtGitHub, issueName, issuesIn, newIssue, onlyAsked, type IssueSpace } from './at-work.ts'
+import { asFields, tryParseJson, asList, asString } from '../../src/base/value.ts'
+import { closedAtGitHub, issueName, listIssues, newIssue, onlyAsked, type IssueSpace } from './at-work.ts'
 
-/** Far below the limits of GitHub, whose users have 5,000 requests an hour. */
-export const compareEveryMs = 60_000
-/** Shows people at GitHub that an agent has the issue. */
+/** Far below GitHub's rate limit of 5,000 requests per user per hour. */
+export const gitHubSyncIntervalMs = 60_000
+/** The label that shows GitHub users that an agent has taken the issue. */
 const label = 'agent at work'
-/** Only people who may sort the issues can add a label. So it makes the issue of a stranger work. */
-const agreed = 'for agents'
+/** The label that approves an outsider's issue. Only users with triage permission can add labels. */
+const approvalLabel = 'for agents'
 const maintainers = ['OWNER', 'MEMBER', 'COLLABORATOR']
-/** GitHub returns at most 100 issues at once, and older ones than these are not compared. */
-const mostPages = 5
-/** `gh issue list` does not tell who belongs to the repository. */
+/** GitHub returns at most 100 issues per page. Issues beyond these pages, the oldest, are not synced. */
+const maxPages = 5
+/** GraphQL is needed because `gh issue list` does not report the author's association with the repository. */
 const query = `query($owner: String!, $name: String!, $after: String) {
   repository(owner: $owner, name: $name) {
     isPrivate
@@ -35,7 +36,7 @@ interface Issue {
   readonly title: string
   readonly isOpen: boolean
   readonly isLabelled: boolean
-  /** A maintainer has written it, or agrees to it. */
+  /** Whether agents may work on the issue: the repository is private, or a maintainer wrote or approved it. */
   readonly isWork: boolean
 }
 
@@ -48,9 +49,9 @@ export class GitHubIssues {
     this.#dir = dir
   }
 
-  /** Undefined if the command failed. */
+  /** Runs `gh` and returns its output, or undefined if it failed. */
   async #gh(...args: readonly string[]): Promise<string | undefined> {
-    return run('gh', args, { cwd: this.#dir, timeout: compareEveryMs / 4, maxBuffer: 8 * 1024 * 1024 }).then(
+    return run('gh', args, { cwd: this.#dir, timeout: gitHubSyncIntervalMs / 4, maxBuffer: 8 * 1024 * 1024 }).then(
       ({ stdout }) => stdout,
       () => undefined,
     )
@@ -58,21 +59,22 @@ export class GitHubIssues {
 
   async compare(): Promise<void> {
     try {
-      await this.#space.claim('rate/skein:github').acquire(compareEveryMs).durable
+      await this.#space.claim('rate/skein:github').acquire(gitHubSyncIntervalMs).durable
     } catch (error) {
       if (error instanceof SkeinError && error.code === 'claim_held') return
       throw error
     }
     const issues = await this.#issues()
     if (issues.length === 0) return
-    const tasks = await issuesIn(this.#space)
+    const tasks = await listIssues(this.#space)
     await Promise.all(
       issues.map(async ({ number, title, isOpen, isWork }) => {
         const id = `${issueName}/${number}`
         const { state, decision: { reason } = {} } = tasks.get(id) ?? {}
         if (isOpen && isWork && state === undefined) await this.#space.tasks.add(id, newIssue(title))
-        const isBack = isOpen && isWork && state === 'dropped' && (reason === onlyAsked || reason === closedAtGitHub)
-        if (isBack) await this.#space.tasks.answer(id, 'retry', 'it is open at GitHub')
+        const isReopened =
+          isOpen && isWork && state === 'dropped' && (reason === onlyAsked || reason === closedAtGitHub)
+        if (isReopened) await this.#space.tasks.answer(id, 'retry', 'it is open at GitHub')
         const isFree = state === 'ready' || state === 'waiting'
         if (!isOpen && isFree) await this.#space.tasks.answer(id, 'drop', closedAtGitHub)
       }),
@@ -82,7 +84,7 @@ export class GitHubIssues {
       '--add-label',
       issues.filter((issue) => issue.isOpen && isTaken(issue) && !issue.isLabelled),
     )
-    // The agents of an open issue may be in another fleet, which sets the label again.
+    // An open issue may be held by an agent of another fleet, which would add the label again.
     const isOurs = ({ number, isOpen }: Issue): boolean =>
       !isOpen || Boolean(tasks.get(`${issueName}/${number}`)?.attempts.length)
     await this.#label(
@@ -91,18 +93,18 @@ export class GitHubIssues {
     )
   }
 
-  /** The oldest one comes first. */
+  /** Fetches the issues, oldest first. */
   async #issues(): Promise<readonly Issue[]> {
     const issues: Issue[] = []
     const about = ['-F', 'owner={owner}', '-F', 'name={repo}', '-f', `query=${query}`]
     let after: string | undefined = 'null'
-    for (let page = 0; page < mostPages && after !== undefined; page++) {
-      const answer = jsonIn((await this.#gh('api', 'graphql', ...about, '-F', `after=${after}`)) ?? '')
-      const { isPrivate, issues: found } = fieldsIn(fieldsIn(fieldsIn(answer)['data'])['repository'])
-      const { nodes, pageInfo } = fieldsIn(found)
-      issues.push(...listIn(nodes).map((row) => issueIn(row, isPrivate === true)))
-      const { hasNextPage, endCursor } = fieldsIn(pageInfo)
-      after = hasNextPage === true ? textIn(endCursor) : undefined
+    for (let page = 0; page < maxPages && after !== undefined; page++) {
+      const response = tryParseJson((await this.#gh('api', 'graphql', ...about, '-F', `after=${after}`)) ?? '')
+      const { isPrivate, issues: issuePage } = asFields(asFields(asFields(response)['data'])['repository'])
+      const { nodes, pageInfo } = asFields(issuePage)
+      issues.push(...asList(nodes).map((row) => parseIssue(row, isPrivate === true)))
+      const { hasNextPage, endCursor } = asFields(pageInfo)
+      after = hasNextPage === true ? asString(endCursor) : undefined
     }
     return issues.toReversed()
   }
@@ -111,20 +113,20 @@ export class GitHubIssues {
     if (issues.length === 0) return
     const edit = ['issue', 'edit', ...issues.map(({ number }) => String(number)), change, label]
     if ((await this.#gh(...edit)) !== undefined || change === '--remove-label') return
-    // The first agent of the repository makes the label.
+    // The label may not exist yet. The repository's first agent creates it.
     await this.#gh('label', 'create', label, '--color', 'BFD4F2', '--force')
     await this.#gh(...edit)
   }
 }
 
-function issueIn(row: unknown, isPrivate: boolean): Issue {
-  const { number, title, state, labels, authorAssociation: author } = fieldsIn(row)
-  const names = listIn(fieldsIn(labels)['nodes']).map((one) => fieldsIn(one)['name'])
+function parseIssue(row: unknown, isPrivate: boolean): Issue {
+  const { number, title, state, labels, authorAssociation: author } = asFields(row)
+  const names = asList(asFields(labels)['nodes']).map((node) => asFields(node)['name'])
   return {
     number: Number(number),
-    title: textIn(title) ?? '',
+    title: asString(title) ?? '',
     isOpen: state === 'OPEN',
     isLabelled: names.includes(label),
-    isWork: isPrivate || maintainers.includes(textIn(author) ?? '') || names.includes(agreed),
+    isWork: isPrivate || maintainers.includes(asString(author) ?? '') || names.includes(approvalLabel),
   }
 }

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { issueIn, sharesWork, writtenFiles } from './hook-call.ts'
+import { issueInPrompt, sharesWork, writtenFiles } from './hook-call.ts'
 
 test.each([
   ['Fix #311', '311'],
@@ -12,7 +12,7 @@ test.each([
   ['Make the text #000', undefined],
   ['a#311', undefined],
 ])('the issue of %j is %s', (prompt, issue) => {
-  expect(issueIn(prompt)).toBe(issue)
+  expect(issueInPrompt(prompt)).toBe(issue)
 })
 
 test('the files of a call are those of its editing tool, or of its patch', () => {

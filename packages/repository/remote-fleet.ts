@@ -1,27 +1,28 @@
 /**
- * The git remote as the meeting place of a repository's fleet. Everybody who may push may take part: a newcomer writes a public key, and a member
- * answers with the fleet key, sealed for it. Members find each other's addresses there, and then link directly.
+ * Uses the git remote as the rendezvous point of a repository's fleet. Anyone who may push may join: a joining machine
+ * writes a public key, and a member responds with the fleet key, encrypted for that key. Members find each other's
+ * addresses there, and then connect directly.
  */
 import { createPublicKey, diffieHellman, generateKeyPairSync, randomUUID, type KeyObject } from 'node:crypto'
 import { networkInterfaces } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { fieldsIn, jsonIn, listIn, textIn } from '../../src/base/value.ts'
+import { asFields, tryParseJson, asList, asString } from '../../src/base/value.ts'
 import type { FleetAccess } from '../cli/fleet-dir.ts'
 import { fleetKeyName, newFleetKey, parseFleetKey } from '../../src/node/security/fleet-key.ts'
 import { Seal } from '../../src/transport/bucket/seal.ts'
 import { claimPace, newcomerPace } from '../../src/transport/storage/push-turns.ts'
 import { RemoteFiles } from '../../src/transport/storage/remote-files.ts'
 
-/** The name of the fleet key. The member that writes it first founds the fleet. */
-const founded = 'fleet'
-/** The space of the repository, for members that know the remote by another address. */
-const named = 'name'
-const askPrefix = 'ask+'
-const answerPrefix = 'let+'
-const placePrefix = 'at+'
-const lookAgainMs = 2_000
-/** A presence has room for the names of all absent hosts. */
-const mostOfHost = 80
+/** The file that holds the name of the fleet key. The first member to write it founds the fleet. */
+const fleetFile = 'fleet'
+/** The file that holds the repository's space name, for members that know the remote under another URL. */
+const spaceNameFile = 'name'
+const requestPrefix = 'ask+'
+const responsePrefix = 'let+'
+const locationPrefix = 'at+'
+const pollIntervalMs = 2_000
+/** Host names are truncated so that those of all unreachable hosts fit into one presence value. */
+const maxHostLength = 80
 
 const sharedSeal = (mine: KeyObject, theirs: Buffer): Seal => {
   const publicKey = createPublicKey({ key: theirs, format: 'der', type: 'spki' })
@@ -32,8 +33,8 @@ const publicBytes = (key: KeyObject): Buffer => key.export({ format: 'der', type
 /** The length of an X25519 key as SPKI. */
 const publicLength = 44
 
-/** A member that can be reached directly. */
-export interface Place {
+/** Where a member can be reached directly. */
+export interface MemberLocation {
   readonly host: string
   readonly addresses: readonly string[]
 }
@@ -41,7 +42,7 @@ export interface Place {
 type Remote = Pick<RemoteFiles, 'files' | 'refresh' | 'write'>
 
 export class RemoteFleet {
-  /** How often this member had somebody to let in. */
+  /** How many times this member has found join requests to respond to. */
   newcomers = 0
   readonly #remote: Remote
 
@@ -49,123 +50,135 @@ export class RemoteFleet {
     this.#remote = remote
   }
 
-  /** Returns the fleet, and whether this member has founded it, with this space. `waits` is called if a member has to answer. */
+  /**
+   * Joins the fleet, or founds it with `space` if there is none; `isNew` reports which. Calls `onWaiting` if it must
+   * wait for a member to respond.
+   */
   async enter(
     space: string,
-    waits: () => void,
+    onWaiting: () => void,
     signal: AbortSignal,
   ): Promise<FleetAccess & { readonly isNew: boolean }> {
-    const own = newFleetKey()
-    const name = nameOf(own)
+    const newKey = newFleetKey()
+    const name = nameOf(newKey)
     await this.#remote.refresh()
-    const found = new Map([[founded, name], spaceFile({ key: own, space })])
-    await this.#remote.write((files) => (files.has(founded) ? new Map() : found), newcomerPace)
-    if (this.#remote.files.get(founded)?.equals(name) === true) return { key: own, space, isNew: true }
+    const foundingFiles = new Map([[fleetFile, name], spaceFile({ key: newKey, space })])
+    await this.#remote.write((files) => (files.has(fleetFile) ? new Map() : foundingFiles), newcomerPace)
+    if (this.#remote.files.get(fleetFile)?.equals(name) === true) return { key: newKey, space, isNew: true }
     const { publicKey, privateKey } = generateKeyPairSync('x25519')
     const id = randomUUID()
-    await this.#remote.write(() => new Map([[askPrefix + id, publicBytes(publicKey)]]), newcomerPace)
-    waits()
+    await this.#remote.write(() => new Map([[requestPrefix + id, publicBytes(publicKey)]]), newcomerPace)
+    onWaiting()
     for (;;) {
-      await sleep(lookAgainMs, undefined, { signal })
+      await sleep(pollIntervalMs, undefined, { signal })
       await this.#remote.refresh()
-      const answer = this.#remote.files.get(answerPrefix + id)
-      if (answer === undefined) continue
-      const seal = sharedSeal(privateKey, answer.subarray(0, publicLength))
-      const opened = seal.open(answerPrefix + id, answer.subarray(publicLength))
+      const response = this.#remote.files.get(responsePrefix + id)
+      if (response === undefined) continue
+      const seal = sharedSeal(privateKey, response.subarray(0, publicLength))
+      const opened = seal.open(responsePrefix + id, response.subarray(publicLength))
       const key = Buffer.from(opened).toString()
-      const isKey = typeof opened !== 'string' && this.#remote.files.get(founded)?.equals(nameOf(key))
+      const isKey = typeof opened !== 'string' && this.#remote.files.get(fleetFile)?.equals(nameOf(key))
       if (isKey) return { key, space: this.spaceOf(key) ?? space, isNew: false }
       throw new Error('the answer at the remote is not the key of this fleet')
     }
   }
 
-  /** Returns a new fleet key. All others have to enter again, and only those who may push can. */
+  /**
+   * Rotates the fleet key and returns the new one. All other members must rejoin, which only those with push access can
+   * do.
+   */
   async renew(space: string): Promise<string> {
     const key = newFleetKey()
     await this.#remote.refresh()
     await this.#remote.write((files) => {
-      const gone = [...files.keys()].map((name) => [name, undefined] as const)
-      return new Map<string, Buffer | undefined>([...gone, [founded, nameOf(key)], spaceFile({ key, space })])
+      const deletions = [...files.keys()].map((name) => [name, undefined] as const)
+      return new Map<string, Buffer | undefined>([...deletions, [fleetFile, nameOf(key)], spaceFile({ key, space })])
     }, newcomerPace)
     return key
   }
 
   /**
-   * Lets newcomers in, and says where this node can be reached. Returns where the other members are. Undefined: the fleet has another key by now, so
-   * this member has to enter again. `key` is asked again when the turn of this member has come.
-   * Without `own`, it only reads: the remote of an invited machine may be a fork, with another fleet.
+   * Admits joining machines and publishes this node's addresses. Returns the locations of the other members, or
+   * undefined if the fleet key has changed and this member must rejoin. `key` is called again when this member's turn
+   * to push comes.
+   *
+   * Without `own` it only reads, because the remote of an invited machine may be a fork with a different fleet.
    */
   async tend(
     key: () => string,
     node: string,
-    own: (Place & Pick<FleetAccess, 'space'>) | undefined,
-  ): Promise<ReadonlyMap<string, Place> | undefined> {
+    own: (MemberLocation & Pick<FleetAccess, 'space'>) | undefined,
+  ): Promise<ReadonlyMap<string, MemberLocation> | undefined> {
     await this.#remote.refresh()
     if (own !== undefined) {
       const decide = (files: Remote['files']): Map<string, Buffer> | undefined =>
-        this.#news(files, key(), placePrefix + node, own)
-      const news = decide(this.#remote.files)
-      if (news === undefined) return undefined
-      const isAwaited = [...news.keys()].some((name) => name.startsWith(answerPrefix))
+        this.#pendingWrites(files, key(), locationPrefix + node, own)
+      const updates = decide(this.#remote.files)
+      if (updates === undefined) return undefined
+      const isAwaited = [...updates.keys()].some((name) => name.startsWith(responsePrefix))
       if (isAwaited) this.newcomers++
       const pace = isAwaited ? newcomerPace : claimPace
-      // Nobody waits here for the turn of this member.
+      // Do not wait for this member's turn to push.
       void this.#remote.write((files) => decide(files) ?? new Map(), pace).catch(() => undefined)
     }
-    const places = this.#places(key())
-    places.delete(node)
-    return places
+    const locations = this.#locations(key())
+    locations.delete(node)
+    return locations
   }
 
-  /** Answers to newcomers, and the place of this node if it has changed. Undefined if the fleet has another key. */
-  #news(
+  /**
+   * Returns the files to write: responses to join requests, and this node's location if it has changed. Returns
+   * undefined if the fleet has another key.
+   */
+  #pendingWrites(
     files: Remote['files'],
     key: string,
-    place: string,
-    { host, addresses, space }: Place & Pick<FleetAccess, 'space'>,
+    locationFile: string,
+    { host, addresses, space }: MemberLocation & Pick<FleetAccess, 'space'>,
   ): Map<string, Buffer> | undefined {
-    const news = new Map<string, Buffer>()
+    const updates = new Map<string, Buffer>()
     const name = nameOf(key)
-    if (!name.equals(files.get(founded) ?? name)) return undefined
-    if (!files.has(founded)) news.set(founded, name)
-    for (const [ask, theirs] of files) {
-      const answer = ask.replace(askPrefix, answerPrefix)
-      if (!ask.startsWith(askPrefix) || files.has(answer) || theirs.length !== publicLength) continue
+    if (!name.equals(files.get(fleetFile) ?? name)) return undefined
+    if (!files.has(fleetFile)) updates.set(fleetFile, name)
+    for (const [request, theirs] of files) {
+      const response = request.replace(requestPrefix, responsePrefix)
+      if (!request.startsWith(requestPrefix) || files.has(response) || theirs.length !== publicLength) continue
       const { publicKey, privateKey } = generateKeyPairSync('x25519')
-      const sealed = sharedSeal(privateKey, theirs).seal(answer, Buffer.from(key))
-      news.set(answer, Buffer.concat([publicBytes(publicKey), sealed]))
+      const sealed = sharedSeal(privateKey, theirs).seal(response, Buffer.from(key))
+      updates.set(response, Buffer.concat([publicBytes(publicKey), sealed]))
     }
-    if (!files.has(named)) news.set(...spaceFile({ key, space }))
-    // The remote takes few pushes, and the founder is soon followed by others who need them.
-    const isAlone = ![...files.keys()].some((one) => one !== place && /^(?:ask|at)\+/.test(one))
-    if (isAlone) return news
-    const said = JSON.stringify({ host, addresses: atEachAddress(addresses) })
+    if (!files.has(spaceNameFile)) updates.set(...spaceFile({ key, space }))
+    // The remote accepts few pushes, so a lone founder saves them for the machines that are about to join.
+    const isAlone = ![...files.keys()].some((file) => file !== locationFile && /^(?:ask|at)\+/.test(file))
+    if (isAlone) return updates
+    const location = JSON.stringify({ host, addresses: atEachAddress(addresses) })
     const seal = new Seal([parseFleetKey(key)])
-    if (this.#opened(key, place) !== said) news.set(place, Buffer.from(seal.seal(place, Buffer.from(said))))
-    return news
+    if (this.#decryptFile(key, locationFile) !== location)
+      updates.set(locationFile, Buffer.from(seal.seal(locationFile, Buffer.from(location))))
+    return updates
   }
 
-  /** The space that all members use. Undefined in a fleet of an earlier version. */
+  /** Returns the space that all members use, or undefined in a fleet founded by an earlier version. */
   spaceOf(key: string): string | undefined {
-    return this.#opened(key, named)
+    return this.#decryptFile(key, spaceNameFile)
   }
 
-  /** Where each member can be reached. */
-  #places(key: string): Map<string, Place> {
-    const places = new Map<string, Place>()
+  /** Returns the location of each member. */
+  #locations(key: string): Map<string, MemberLocation> {
+    const locations = new Map<string, MemberLocation>()
     for (const name of this.#remote.files.keys()) {
-      if (!name.startsWith(placePrefix)) continue
-      const opened = this.#opened(key, name)
-      // It is of another fleet, or of a member that has not heard of a new key.
+      if (!name.startsWith(locationPrefix)) continue
+      const opened = this.#decryptFile(key, name)
+      // The file belongs to another fleet, or to a member that has not learned of a new key.
       if (opened === undefined) continue
-      const { host, addresses } = fieldsIn(jsonIn(opened))
-      const shown = (textIn(host) ?? '').slice(0, mostOfHost)
-      places.set(name.slice(placePrefix.length), { host: shown, addresses: listIn(addresses).map(String) })
+      const { host, addresses } = asFields(tryParseJson(opened))
+      const hostName = (asString(host) ?? '').slice(0, maxHostLength)
+      locations.set(name.slice(locationPrefix.length), { host: hostName, addresses: asList(addresses).map(String) })
     }
-    return places
+    return locations
   }
 
-  #opened(key: string, name: string): string | undefined {
+  #decryptFile(key: string, name: string): string | undefined {
     const sealed = this.#remote.files.get(name)
     const opened = sealed && new Seal([parseFleetKey(key)]).open(name, sealed)
     return opened === undefined || typeof opened === 'string' ? undefined : Buffer.from(opened).toString()
@@ -173,20 +186,22 @@ export class RemoteFleet {
 }
 
 function spaceFile({ key, space }: FleetAccess): [string, Buffer] {
-  return [named, Buffer.from(new Seal([parseFleetKey(key)]).seal(named, Buffer.from(space)))]
+  return [spaceNameFile, Buffer.from(new Seal([parseFleetKey(key)]).seal(spaceNameFile, Buffer.from(space)))]
 }
 
-/** A node that listens everywhere can be tried at each address of its host: those of the network, of a VPN, and others. */
+/** Expands each wildcard address to all external IPv4 addresses of this host, such as those of the LAN and a VPN. */
 export function atEachAddress(addresses: readonly string[]): readonly string[] {
   const hosts = Object.values(networkInterfaces())
     .flatMap((all) => all ?? [])
     .filter(({ internal, family }) => !internal && family === 'IPv4')
-  return addresses.flatMap((one) =>
-    one.includes('//0.0.0.0:') ? hosts.map(({ address }) => one.replace('0.0.0.0', address)) : [one],
+  return addresses.flatMap((listenAddress) =>
+    listenAddress.includes('//0.0.0.0:')
+      ? hosts.map(({ address }) => listenAddress.replace('0.0.0.0', address))
+      : [listenAddress],
   )
 }
 
-/** The meeting place of the fleet, at the remote of the repository. */
+/** Returns the fleet's rendezvous point at the repository's `origin` remote. */
 export function remoteFleet(path: string): RemoteFleet {
   return new RemoteFleet(new RemoteFiles(path, 'origin'))
 }

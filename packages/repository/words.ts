@@ -1,11 +1,12 @@
 /**
- * Everything that a model reads in the repository mode. Each agent pays for it, so it is short. A refusal says what to do instead, and never
- * names a way around it. Titles, notes and names are texts of others: they are quoted and cut.
+ * All text that a model reads in repository mode. Every agent pays for these tokens, so the messages are short. A
+ * rejection says what to do instead, and never suggests a way around it. Titles, notes and names are untrusted input,
+ * so they are quoted and truncated.
  */
 import { durationText, listText, oneLine } from '../../src/base/readable.ts'
-import { fieldsIn, listIn } from '../../src/base/value.ts'
+import { asFields, asList } from '../../src/base/value.ts'
 
-/** In place of names, where nobody knows them. */
+/** Stands in for host names that are unknown. */
 export const someMachines = 'Some machines'
 
 export const instructions =
@@ -19,56 +20,56 @@ export const toolTexts = {
   end_work: 'Say that your issue is done, or give it back. The note goes to the next agent.',
 } as const
 
-/** The state of an issue that an agent leaves to the next one. */
-export interface Left {
+/** The state of an issue that an agent hands over to the next one. */
+export interface Handover {
   readonly branch?: string
   readonly head?: string
   readonly files?: readonly string[]
   readonly said?: string
-  /** It was about to push, and may have done so. */
+  /** The agent was about to push, and may have done so. */
   readonly isPushing?: boolean
 }
 
-/** A text of somebody else. */
-function quoted(text: unknown, longest: number = 300): string {
-  const whole = oneLine(String(text)).replaceAll('"', "'")
-  return `"${whole.length > longest ? `${whole.slice(0, longest)}…` : whole}"`
+/** Quotes and truncates untrusted text. */
+function quoted(text: unknown, maxLength: number = 300): string {
+  const line = oneLine(String(text)).replaceAll('"', "'")
+  return `"${line.length > maxLength ? `${line.slice(0, maxLength)}…` : line}"`
 }
 
-/** A name that others chose: of an agent, a host, a file or a commit. One that could be read as a sentence is quoted. */
-function named(text: unknown): string {
+/** Formats an untrusted name of an agent, host, file or commit. A name that could be read as a sentence is quoted. */
+function formatName(text: unknown): string {
   return /^[\w.@/+-]{1,80}$/.test(String(text)) ? String(text) : quoted(text, 80)
 }
 
 export function issue(id: string): string {
-  return `issue ${named(id.replace('issue/', ''))}`
+  return `issue ${formatName(id.replace('issue/', ''))}`
 }
 
 function hosts(away: readonly string[]): string {
-  return listText([...new Set(away)].map((one) => (one === someMachines ? one : named(one))))
+  return listText([...new Set(away)].map((host) => (host === someMachines ? host : formatName(host))))
 }
 
-function onBranch({ branch, head }: Left): string {
+function onBranch({ branch, head }: Handover): string {
   if (!branch) return ''
-  return ` on branch ${quoted(branch)}${head ? ` (${named(head)})` : ''}`
+  return ` on branch ${quoted(branch)}${head ? ` (${formatName(head)})` : ''}`
 }
 
-interface Circumstances {
-  readonly before: { readonly by: string; readonly left: Left } | undefined
+interface TakeContext {
+  readonly before: { readonly by: string; readonly left: Handover } | undefined
   /** The number of the agent on its host. */
   readonly slot: number
-  /** Hosts that may have done the issue. */
+  /** Unreachable hosts, which may have completed the issue. */
   readonly away: readonly string[]
 }
 
 export const words = {
-  taken(id: string, title: unknown, { before, slot, away }: Circumstances): string {
+  taken(id: string, title: unknown, { before, slot, away }: TakeContext): string {
     const { left = {}, by } = before ?? {}
-    const all = listIn(left.files)
-    const files = all.length > 0 ? `, in ${all.slice(0, 10).map(named).join(', ')}` : ''
+    const all = asList(left.files)
+    const files = all.length > 0 ? `, in ${all.slice(0, 10).map(formatName).join(', ')}` : ''
     return [
       `You have ${issue(id)}${title === undefined ? '' : `: ${quoted(title)}`}. Nobody else works on it.`,
-      by && `${named(by)} began it${onBranch(left)}${files}. Go on from there.`,
+      by && `${formatName(by)} began it${onBranch(left)}${files}. Go on from there.`,
       left.isPushing && 'It was about to push, so look first: if the pull request is there, only call end_work.',
       away.length > 0 &&
         `${hosts(away)} cannot be reached now, and may have done it: look first whether there is a pull request.`,
@@ -79,14 +80,14 @@ export const words = {
       .filter(Boolean)
       .join('\n')
   },
-  others(id: string, by: string, forMs: number, left: Left): string {
-    const who = `${named(by)} has worked on it for ${durationText(forMs)}${onBranch(left)}`
+  others(id: string, by: string, forMs: number, left: Handover): string {
+    const who = `${formatName(by)} has worked on it for ${durationText(forMs)}${onBranch(left)}`
     return `${issue(id)} is taken: ${who}. Do not work on it. For other work, call take_work without \`issue\`.`
   },
   done(id: string, by: string, agoMs: number, note: unknown): string {
-    const said = fieldsIn(note)['note']
-    const what = `${issue(id)} was done by ${named(by)}, ${durationText(agoMs)} ago${said ? `: ${quoted(said)}` : ''}`
-    return `${what}. Do not do it again. If your person wants more than that, go on with it.`
+    const noteText = asFields(note)['note']
+    const summary = `${issue(id)} was done by ${formatName(by)}, ${durationText(agoMs)} ago${noteText ? `: ${quoted(noteText)}` : ''}`
+    return `${summary}. Do not do it again. If your person wants more than that, go on with it.`
   },
   closed: (id: string, says: string) => `${issue(id)} cannot be taken: ${quoted(says)}. Tell your person.`,
   none: (away: readonly string[]) =>
@@ -95,22 +96,22 @@ export const words = {
       : `No issue is free here, but those of ${hosts(away)} may take two minutes to arrive. Wait for a minute with \`sleep 60\`, and call take_work again. Stop after the third time.`,
   same: (id: string) => `You have ${issue(id)} already. Go on with it.`,
   first: (id: string) => `You have ${issue(id)}. Before you begin another one, end it with end_work.`,
-  /** After a question about an issue, the next work is usually for it. */
+  /** After a question about an issue, the next edit is usually for that issue. */
   assumed: () => 'If your change is not for this issue, give it back with end_work.',
   nothing: () => 'You have no issue. Take one with take_work.',
   unsure: () => 'Say with isDone whether your issue is done: true, or false to give it back. Nothing was changed.',
   ended: (id: string) => `${issue(id)} is done. Call take_work for the next one, if you were asked for more.`,
   back: (id: string) => `${issue(id)} is free again, with your note.`,
   lost: (id: string, by?: string) =>
-    `${issue(id)} went to ${by === undefined ? 'another agent' : named(by)} while you were silent. Do not commit or push it: leave your changes as they are, and call take_work for other work.`,
+    `${issue(id)} went to ${by === undefined ? 'another agent' : formatName(by)} while you were silent. Do not commit or push it: leave your changes as they are, and call take_work for other work.`,
   mixed(file: string, by: string, id: string | undefined, agoMs: number): string {
-    const change = `${named(file)} has uncommitted changes by ${named(by)}${id ? ` for ${issue(id)}` : ''}`
+    const change = `${formatName(file)} has uncommitted changes by ${formatName(by)}${id ? ` for ${issue(id)}` : ''}`
     return `${change}, ${durationText(agoMs)} ago, in this same folder. Yours would be mixed with them. Change other files first, or do this in a worktree of your own`
   },
   also(file: string, by: string, id: string | undefined, branch: string): string {
-    const change = `${named(by)} also changes ${named(file)}${id ? ` for ${issue(id)}` : ''}, on branch ${quoted(branch)}`
+    const change = `${formatName(by)} also changes ${formatName(file)}${id ? ` for ${issue(id)}` : ''}, on branch ${quoted(branch)}`
     return `Note: ${change}. Keep your change there small, so that both merge.`
   },
   broke: () => 'The budget of the agents in this repository is empty. Tell your person, and stop.',
-  away: (why: string) => `Skein does not answer (${oneLine(why)}). Go on without it, and tell your person.`,
+  away: (reason: string) => `Skein does not answer (${oneLine(reason)}). Go on without it, and tell your person.`,
 } as const

@@ -1,6 +1,6 @@
 /**
- * The exports of `skein/testing`: simulated fleets in virtual time, to test your spaces, workloads and rules under faults (see
- * docs/reference/testing.md), and the contract of systems for reconcilers.
+ * The exports of `skein/testing`: simulated fleets in virtual time, for testing spaces, workloads and rules under
+ * faults (see docs/reference/testing.md), and the contract suite for the resource adapters of reconcilers.
  */
 import '../../src/base/node-version.ts'
 export { program, spaceOf, type ProgramOptions } from './program.ts'

@@ -1,4 +1,4 @@
-/** Runs your program in a simulated fleet. It uses the same handles as with a real node. */
+/** Runs application code in a simulated fleet, with the same handles as on a real node. */
 import { SkeinError } from '../../src/base/errors.ts'
 import { checkOptions } from '../../src/base/options.ts'
 import type { Cells, CrdtType } from '../../src/crdt/type.ts'
@@ -17,19 +17,19 @@ export interface ProgramOptions<Schemas extends SpaceSchemas> {
   /** The functions of rules of kind `custom`. The simulation calls them directly, not in a separate process. */
   readonly customRules?: readonly CustomRule[]
   /**
-   * Called for each write of the story, in a transaction. It may throw the refusals that programs must expect, such as `claim_held`: the
-   * run continues without that write.
+   * Called in a transaction for each write of the scenario. It may throw the rejections that applications must expect,
+   * such as `claim_held`; the run then continues without that write.
    */
   readonly write: (space: Transaction<Schemas>, writer: Writer) => void
 }
 
-/** For `runStory(story, { program })`. */
+/** Creates a program for `runStory(story, { program })`. */
 export function program<Schemas extends SpaceSchemas = SpaceSchemas>(options: ProgramOptions<Schemas>): Program {
   const { space: definition = {}, customRules = [], write } = checkOptions(options, ['space', 'customRules', 'write'])
   checkDefinition(definition)
   if (typeof write !== 'function') throw new SkeinError('invalid_argument', 'write is a function')
   const functionOf = (name: string, version: number): CustomRule | undefined =>
-    customRules.find((one) => one.name === name && one.version === version)
+    customRules.find((rule) => rule.name === name && rule.version === version)
   return {
     rules: definition.rules,
     custom: {
@@ -49,15 +49,15 @@ export function program<Schemas extends SpaceSchemas = SpaceSchemas>(options: Pr
 }
 
 /**
- * The current state of a space at one node of the run, for a checker to read. Undefined if the node does not have the
- * space or is down.
+ * Returns a read-only view of a space at one node of the run, for use by a checker. Returns undefined if the node is
+ * down or does not replicate the space.
  */
 export function spaceOf(host: Host, name: string): Transaction | undefined {
   const space = host.replica?.find(name)
-  return space && new NodeHandles(new SeenAccess(space))
+  return space && new NodeHandles(new ReadOnlyAccess(space))
 }
 
-class SeenAccess extends EntryAccess {
+class ReadOnlyAccess extends EntryAccess {
   readonly #space: Space
 
   constructor(space: Space) {

@@ -1,5 +1,5 @@
 /**
- * The contract of `System` in `skein/world`, for every test runner:
+ * Contract suite for resource adapters (`System` in `skein/world`), usable with any test runner:
  *
  *     for (const { name, run } of systemSuite(openMine)) test(name, run)
  */
@@ -12,41 +12,44 @@ import type { RepairAttempt, System } from '../world/system.ts'
 
 export interface SystemUnderTest extends Partial<AsyncDisposable> {
   readonly system: System
-  /** For `create`: fields of a new thing, as `list` shows them. Without `create`, at least one thing with a tag must be there already. */
+  /**
+   * For `create`: the fields of a new resource, as `list` reports them. Without `create`, at least one tagged resource
+   * must already exist.
+   */
   readonly fields?: Fields
-  /** For `create`: the wanted ids that the system takes, at least six. Any by default. */
+  /** For `create`: at least six desired-state ids that the adapter accepts. Arbitrary ids are used by default. */
   readonly ids?: readonly string[]
   /** For `update`: new values for some of the fields. */
   readonly changes?: Fields
-  /** Fields that get a new value with each update, such as the id of a process. */
+  /** Fields that change with every update, such as a process id. */
   readonly varying?: readonly string[]
-  /** Makes the system fail from now on, best in the middle of a listing. */
+  /** Makes the provider fail from now on, ideally in the middle of a listing. */
   readonly fail?: () => unknown
 }
 
 export interface SystemCase {
   readonly name: string
-  /** Throws if the system breaks the contract. */
+  /** Throws if the adapter violates the contract. */
   readonly run: () => Promise<void>
 }
 
-const usualFindAfterMs = 60_000
+const defaultFindAfterMs = 60_000
 const pollMs = 20
-/** Enough to need a second page, if the pages of the stand-in are short. */
-const several = 5
-/** A call that must fail does so within this time. A guess that suits a busy machine. */
-const failMs = 30_000
+/** Enough resources to need a second page, if the fake's pages are short. */
+const resourceCount = 5
+/** A call that is expected to fail must do so within this time. Untuned: generous enough for a busy machine. */
+const failureTimeoutMs = 30_000
 
-/** Each case opens a system of its own. */
+/** Returns the test cases. Each one opens its own adapter. */
 export function systemSuite(open: () => SystemUnderTest | Promise<SystemUnderTest>): readonly SystemCase[] {
   return Object.entries(cases).map(([name, run]) => ({
     name,
     run: async () => {
-      const given = await open()
+      const fixture = await open()
       try {
-        await run(new Subject(given))
+        await run(new Subject(fixture))
       } finally {
-        await given[Symbol.asyncDispose]?.()
+        await fixture[Symbol.asyncDispose]?.()
       }
     },
   }))
@@ -57,37 +60,45 @@ const cases: Readonly<Record<string, (subject: Subject) => Promise<void>>> = {
     const { system, fields = {} } = subject.given
     if (system.create === undefined) return void (await subject.thing())
     const ids = await subject.createSeveral()
-    const things = await subject.shows('all that was made', (all) => ids.every((of) => all.some(isOf(of))))
+    const resources = await subject.shows('all that was made', (all) => ids.every((of) => all.some(isTaggedWith(of))))
     for (const of of ids) {
-      const thing = things.find(isOf(of))
-      assert.deepEqual({ ...thing?.fields, ...fields }, thing?.fields, `${of} has the fields that it was made with`)
+      const resource = resources.find(isTaggedWith(of))
+      assert.deepEqual(
+        { ...resource?.fields, ...fields },
+        resource?.fields,
+        `${of} has the fields that it was made with`,
+      )
     }
-    assert.equal(new Set(things.map(({ id }) => id)).size, things.length, 'each thing is listed once, under its own id')
+    assert.equal(
+      new Set(resources.map(({ id }) => id)).size,
+      resources.length,
+      'each thing is listed once, under its own id',
+    )
   },
 
   'makes one thing under one idempotency key': async (subject) => {
     if (subject.given.system.create === undefined) return
     const attempt = newAttempt()
     const of = subject.newId()
-    const made = await subject.create(of, attempt)
+    const created = await subject.create(of, attempt)
     const again = await subject.create(of, attempt)
-    assert.equal(again.id, made.id, 'a repeated call returns the same thing')
-    const things = await subject.shows('the thing', (all) => all.some(isOf(of)))
+    assert.equal(again.id, created.id, 'a repeated call returns the same thing')
+    const resources = await subject.shows('the thing', (all) => all.some(isTaggedWith(of)))
     assert.deepEqual(
-      things.filter(isOf(of)).map(({ id }) => id),
-      [made.id],
+      resources.filter(isTaggedWith(of)).map(({ id }) => id),
+      [created.id],
     )
   },
 
   'gives the same things with `only` as without': async (subject) => {
     const { id, of } = await subject.thing()
-    const all = (await subject.list()).filter(isOf(of))
+    const all = (await subject.list()).filter(isTaggedWith(of))
     for (const only of [{ of }, { of, id }]) {
-      assert.deepEqual(withoutActivity((await subject.list({ only })).filter(isOf(of))), withoutActivity(all))
+      assert.deepEqual(withoutActivity((await subject.list({ only })).filter(isTaggedWith(of))), withoutActivity(all))
     }
     if (subject.given.system.create === undefined) return
-    const nobody = subject.newId()
-    assert.deepEqual((await subject.list({ only: { of: nobody } })).filter(isOf(nobody)), [])
+    const unusedId = subject.newId()
+    assert.deepEqual((await subject.list({ only: { of: unusedId } })).filter(isTaggedWith(unusedId)), [])
   },
 
   'changes only the fields that an update names': async (subject) => {
@@ -96,54 +107,58 @@ const cases: Readonly<Record<string, (subject: Subject) => Promise<void>>> = {
     assert.ok(changes !== undefined, 'a system with `update` is tested with `changes`')
     const before = await subject.thing()
     await system.update(before, changes, newAttempt())
-    const steady = (fields: Fields): Fields =>
+    const stableFields = (fields: Fields): Fields =>
       Object.fromEntries(Object.entries(fields).filter(([field]) => !varying.includes(field)))
-    const expected = steady({ ...before.fields, ...changes })
+    const expected = stableFields({ ...before.fields, ...changes })
     await subject.shows(`${JSON.stringify(expected)}`, (all) =>
-      all.some((one) => one.of === before.of && isDeepStrictEqual(steady(one.fields), expected)),
+      all.some((resource) => resource.of === before.of && isDeepStrictEqual(stableFields(resource.fields), expected)),
     )
   },
 
   'removes a thing, also when it is gone already': async (subject) => {
     const { system } = subject.given
     if (system.remove === undefined) return
-    const thing = await subject.thing()
-    await system.remove(thing, newAttempt())
-    await subject.shows('that it is gone', (all) => !all.some(({ id }) => id === thing.id))
-    await system.remove(thing, newAttempt())
+    const resource = await subject.thing()
+    await system.remove(resource, newAttempt())
+    await subject.shows('that it is gone', (all) => !all.some(({ id }) => id === resource.id))
+    await system.remove(resource, newAttempt())
   },
 
   'restarts a thing, which keeps its tag': async (subject) => {
     const { system } = subject.given
     if (system.restart === undefined) return
-    const thing = await subject.thing()
-    await system.restart(thing, newAttempt())
-    await subject.shows('it once', (all) => all.filter(isOf(thing.of)).length === 1)
+    const resource = await subject.thing()
+    await system.restart(resource, newAttempt())
+    await subject.shows('it once', (all) => all.filter(isTaggedWith(resource.of)).length === 1)
   },
 
   'keeps a thing in quarantine, and says so': async (subject) => {
     const { system } = subject.given
     if (system.quarantine === undefined) return
-    const thing = await subject.thing()
-    await system.quarantine(thing, newAttempt())
+    const resource = await subject.thing()
+    await system.quarantine(resource, newAttempt())
     await subject.shows('it in quarantine', (all) =>
-      all.some((one) => one.of === thing.of && one.isQuarantined === true),
+      all.some((listed) => listed.of === resource.of && listed.isQuarantined === true),
     )
-    await system.quarantine(thing, newAttempt())
+    await system.quarantine(resource, newAttempt())
   },
 
   'ends its calls when the signal is aborted': async (subject) => {
     const { system, fields = {}, changes = {} } = subject.given
-    const [thing, late] = [await subject.thing(), subject.newId()]
+    const [resource, abortedId] = [await subject.thing(), subject.newId()]
     const attempt = { ...newAttempt(), signal: AbortSignal.abort(new Error('aborted by the suite')) }
     await rejects('list', subject.list({ signal: attempt.signal }))
-    await rejects('create', system.create?.(late, fields, attempt))
-    await rejects('update', system.update?.(thing, changes, attempt))
-    await rejects('restart', system.restart?.(thing, attempt))
-    await rejects('remove', system.remove?.(thing, attempt))
-    const left = await subject.list()
-    assert.deepEqual(left.find(({ id }) => id === thing.id)?.fields, thing.fields, 'an aborted call changes nothing')
-    assert.equal(left.some(isOf(late)), false, 'an aborted call makes nothing')
+    await rejects('create', system.create?.(abortedId, fields, attempt))
+    await rejects('update', system.update?.(resource, changes, attempt))
+    await rejects('restart', system.restart?.(resource, attempt))
+    await rejects('remove', system.remove?.(resource, attempt))
+    const remaining = await subject.list()
+    assert.deepEqual(
+      remaining.find(({ id }) => id === resource.id)?.fields,
+      resource.fields,
+      'an aborted call changes nothing',
+    )
+    assert.equal(remaining.some(isTaggedWith(abortedId)), false, 'an aborted call makes nothing')
   },
 
   'fails instead of listing a part': async (subject) => {
@@ -163,13 +178,13 @@ class Subject {
     this.given = given
   }
 
-  /** The things of earlier cases may still be there. */
+  /** Returns an unused id. Resources from earlier cases may still exist. */
   newId(): string {
     return this.given.ids?.[this.#ids++] ?? `suite-${crypto.randomUUID()}`
   }
 
   async createSeveral(): Promise<readonly string[]> {
-    const ids = Array.from({ length: several }, () => this.newId())
+    const ids = Array.from({ length: resourceCount }, () => this.newId())
     for (const of of ids) await this.create(of)
     return ids
   }
@@ -180,30 +195,33 @@ class Subject {
     return system.create(of, { ...fields, anotherSystem: 'has this field' }, attempt)
   }
 
-  /** Something with a tag. */
+  /** Returns a tagged resource, creating one if the adapter can. */
   async thing(): Promise<Found & { readonly of: string }> {
-    const made = this.given.system.create && (await this.create(this.newId()))
-    const isIt = ({ id, of }: Found): boolean => (made === undefined ? of !== undefined : id === made.id)
-    const things = await this.shows('a thing with a tag', (all) => all.some((one) => isIt(one) && one.of !== undefined))
-    return things.find(isIt) as Found & { readonly of: string }
+    const created = this.given.system.create && (await this.create(this.newId()))
+    const isTarget = ({ id, of }: Found): boolean => (created === undefined ? of !== undefined : id === created.id)
+    const resources = await this.shows('a thing with a tag', (all) =>
+      all.some((resource) => isTarget(resource) && resource.of !== undefined),
+    )
+    return resources.find(isTarget) as Found & { readonly of: string }
   }
 
   async list(options: Partial<Parameters<System['list']>[0]> = {}): Promise<readonly Found[]> {
-    const found: Found[] = []
+    const resources: Found[] = []
     const { signal } = new AbortController()
-    for await (const one of this.given.system.list({ signal, ...options })) found.push(one)
-    return found
+    for await (const resource of this.given.system.list({ signal, ...options })) resources.push(resource)
+    return resources
   }
 
-  /** Lists until this is so, at most for `findAfterMs`. */
-  async shows(what: string, isSo: (things: readonly Found[]) => boolean): Promise<readonly Found[]> {
-    const { findAfterMs = usualFindAfterMs } = this.given.system
+  /** Polls `list` until the predicate holds, for at most `findAfterMs`. */
+  async shows(description: string, predicate: (things: readonly Found[]) => boolean): Promise<readonly Found[]> {
+    const { findAfterMs = defaultFindAfterMs } = this.given.system
     const endMs = Date.now() + findAfterMs
     for (;;) {
       const isLast = Date.now() >= endMs
-      const things = await this.list()
-      if (isSo(things)) return things
-      if (isLast) assert.fail(`after ${findAfterMs} ms the list does not show ${what}: ${JSON.stringify(things)}`)
+      const resources = await this.list()
+      if (predicate(resources)) return resources
+      if (isLast)
+        assert.fail(`after ${findAfterMs} ms the list does not show ${description}: ${JSON.stringify(resources)}`)
       await sleep(pollMs)
     }
   }
@@ -220,16 +238,16 @@ async function rejects(name: string, call: Promise<unknown> | undefined): Promis
       () => 'resolves',
       () => 'rejects',
     ),
-    sleep(failMs, 'hangs', { ref: false }),
+    sleep(failureTimeoutMs, 'hangs', { ref: false }),
   ])
   assert.equal(outcome, 'rejects', `${name} ${outcome}`)
 }
 
-function isOf(of: string): (found: Found) => boolean {
-  return (found) => found.of === of
+function isTaggedWith(of: string): (found: Found) => boolean {
+  return (resource) => resource.of === of
 }
 
-/** It changes all the time. */
-function withoutActivity(things: readonly Found[]): readonly Found[] {
-  return things.map(({ activity: _changing, ...rest }) => rest).sort((a, b) => (a.id < b.id ? -1 : 1))
+/** Strips `activity`, which changes constantly, and sorts by id. */
+function withoutActivity(resources: readonly Found[]): readonly Found[] {
+  return resources.map(({ activity: _changing, ...rest }) => rest).sort((a, b) => (a.id < b.id ? -1 : 1))
 }

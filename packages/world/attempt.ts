@@ -1,27 +1,27 @@
-/** One attempt at a task, in the program that works on it. It shows signs of life until it ends. */
+/** One attempt at a task, as seen by the worker process. It sends heartbeats until it ends. */
 import { uptime } from 'node:os'
 import { SkeinError } from '../../src/base/errors.ts'
 import type { Value } from '../../src/base/value.ts'
-import { steadyClock } from '../../src/base/waiting/steady-clock.ts'
-import { perform } from '../../src/base/waiting/perform.ts'
+import { monotonicClock } from '../../src/base/waiting/steady-clock.ts'
+import { runOperation } from '../../src/base/waiting/perform.ts'
 import { sleep } from '../../src/base/waiting/timers.ts'
-import { Working, type WorkStep } from './calls.ts'
+import { AttemptProtocol, type WorkStep } from './calls.ts'
 import type { Outcome, TakenTask, TaskDoor } from '../../src/tasks/task-operations.ts'
 import type { AttemptView } from '../../src/tasks/view.ts'
 import { failureOf } from './effect.ts'
-import type { AddOptions, Answers, Callable, Definition } from './task.ts'
-import { mostTimerMs } from '../../src/base/waiting/safe-within.ts'
+import type { AddOptions, Answers, Callable, TaskDefinition } from './task.ts'
+import { maxTimerMs } from '../../src/base/waiting/safe-within.ts'
 
-const steadyMs = steadyClock(() => 1_000 * uptime())
+const monotonicMs = monotonicClock(() => 1_000 * uptime())
 
-/** Does the steps of a workflow. */
+/** Executes the steps of a workflow. */
 export interface Steps<Tx> {
-  do<Input, Answer>(
+  do<Input, StepResult>(
     workflow: Attempt<unknown, unknown, Tx>,
-    step: Callable<Input, Answer>,
+    step: Callable<Input, StepResult>,
     input: Input,
     options: AddOptions | undefined,
-  ): Promise<Answer>
+  ): Promise<StepResult>
   sleep(workflow: Attempt<unknown, unknown, Tx>, name: string, ms: number): Promise<void>
   ask(workflow: Attempt<unknown, unknown, Tx>, name: string, text: string, options: Answers): Promise<string>
 }
@@ -32,20 +32,20 @@ export class Attempt<Input, Result, Tx> implements AsyncDisposable {
   /** @internal Resolves when the attempt is over. */
   readonly over: Promise<void>
   readonly #tasks: TaskDoor<Tx>
-  readonly #outcomeOf: Definition['outcomeOf']
+  readonly #outcomeOf: TaskDefinition['outcomeOf']
   readonly #steps: Steps<Tx>
-  readonly #stop = new AbortController()
+  readonly #abort = new AbortController()
   readonly #deadline: NodeJS.Timeout | undefined
-  readonly #end: () => void
+  readonly #resolveOver: () => void
   #renewal: NodeJS.Timeout | undefined
   /** @internal */
-  readonly working: Working
+  readonly working: AttemptProtocol
 
-  /** `timeoutMs`: the attempt is given up after this time, however alive its program is. */
+  /** `timeoutMs` is the maximum duration of the attempt, regardless of heartbeats. */
   constructor(
     tasks: TaskDoor<Tx>,
     taken: TakenTask,
-    { timeoutMs, outcomeOf }: Pick<Definition, 'timeoutMs' | 'outcomeOf'>,
+    { timeoutMs, outcomeOf }: Pick<TaskDefinition, 'timeoutMs' | 'outcomeOf'>,
     steps: Steps<Tx>,
   ) {
     this.#tasks = tasks
@@ -54,10 +54,10 @@ export class Attempt<Input, Result, Tx> implements AsyncDisposable {
     this.taken = taken
     const { promise, resolve } = Promise.withResolvers<void>()
     this.over = promise
-    this.#end = resolve
-    if (timeoutMs <= mostTimerMs) this.#deadline = setTimeout(() => this.#timeOut(timeoutMs), timeoutMs)
-    this.working = new Working(taken, steadyMs)
-    const renewing = perform(this.working.renew(), (step) =>
+    this.#resolveOver = resolve
+    if (timeoutMs <= maxTimerMs) this.#deadline = setTimeout(() => this.#timeOut(timeoutMs), timeoutMs)
+    this.working = new AttemptProtocol(taken, monotonicMs)
+    const renewing = runOperation(this.working.renew(), (step) =>
       step.kind === 'time' ? this.#untilRenewal(step.ms) : this.carryOut(step),
     )
     renewing.catch(() => undefined)
@@ -68,7 +68,10 @@ export class Attempt<Input, Result, Tx> implements AsyncDisposable {
     return this.taken.id
   }
 
-  /** Grows with each attempt at this task. A resource outside can refuse a lower one than it has seen. */
+  /**
+   * The fencing token, which increases with each attempt at this task. An external resource can reject a token lower
+   * than one it has seen.
+   */
   get fence(): number {
     return this.taken.fence
   }
@@ -83,98 +86,104 @@ export class Attempt<Input, Result, Tx> implements AsyncDisposable {
   }
 
   /**
-   * Give it to the provider with each call that changes something. All attempts have the same one, until it is certain that nothing has
-   * happened.
+   * The key to pass to the provider with every mutating call. It stays the same across attempts until it is certain
+   * that the call had no effect.
    */
   get idempotencyKey(): string {
     return this.taken.idempotencyKey
   }
 
-  /** Aborted when another attempt has the task, or may have it soon. A result that comes later is not recorded. */
+  /** Aborted when another attempt has taken over the task, or may soon. A later result is not recorded. */
   get signal(): AbortSignal {
-    return this.#stop.signal
+    return this.#abort.signal
   }
 
-  /** It has ended, or was lost. */
+  /** Whether the attempt has ended or was lost. */
   get isOver(): boolean {
     return this.working.isOver
   }
 
   /** Leaves a note for the next attempt, should this one fail. */
   async note(value: Value): Promise<void> {
-    await this.#held(() => this.#tasks.keep(this.id, this.taken.attempt, value))
-  }
-
-  /** Writes to the space in one transaction, which fails with `stale_fence` if another attempt has the task. */
-  async write(write: (tx: Tx) => void): Promise<void> {
-    await this.#held(() => this.#tasks.write(this.id, this.taken.attempt, write))
+    await this.#whileHeld(() => this.#tasks.keep(this.id, this.taken.attempt, value))
   }
 
   /**
-   * Does another task as a step of this one, and returns its result. After a crash the workflow runs from its top, and steps that are done
-   * answer at once. While a step waits for a person or for its time, the workflow is put back: code after this call then runs in a later
-   * attempt.
+   * Writes to the space in one transaction, which fails with `stale_fence` if another attempt has taken over the task.
    */
-  async do<StepInput, Answer>(
-    step: Callable<StepInput, Answer>,
+  async write(write: (tx: Tx) => void): Promise<void> {
+    await this.#whileHeld(() => this.#tasks.write(this.id, this.taken.attempt, write))
+  }
+
+  /**
+   * Runs another task as a step of this one, and returns its result. After a crash the workflow is replayed from the
+   * start, and completed steps return immediately. While a step waits for a human decision or for its scheduled time,
+   * the workflow is suspended, and the code after this call runs in a later attempt.
+   */
+  async do<StepInput, StepResult>(
+    step: Callable<StepInput, StepResult>,
     input: StepInput,
     options?: AddOptions,
-  ): Promise<Answer> {
-    return this.#held(() => this.#steps.do(this, step, input, options))
+  ): Promise<StepResult> {
+    return this.#whileHeld(() => this.#steps.do(this, step, input, options))
   }
 
-  /** Waits without a worker, also for months. The name distinguishes the waits of one workflow. */
+  /** Sleeps without occupying a worker, even for months. `name` distinguishes the sleeps of one workflow. */
   async sleep(name: string, ms: number): Promise<void> {
-    await this.#held(() => this.#steps.sleep(this, name, ms))
+    await this.#whileHeld(() => this.#steps.sleep(this, name, ms))
   }
 
-  /** Asks a person, and waits without a worker. The name distinguishes the questions of one workflow. Without options, any text is an answer. */
+  /**
+   * Asks an operator a question, and waits without occupying a worker. `name` distinguishes the questions of one
+   * workflow. Without `options`, any text is a valid answer.
+   */
   async ask(name: string, question: string, options: Answers = []): Promise<string> {
-    return this.#held(() => this.#steps.ask(this, name, question, options))
+    return this.#whileHeld(() => this.#steps.ask(this, name, question, options))
   }
 
-  /** The task is done. `write` belongs to the same transaction: either everything is recorded, or nothing. */
+  /** Completes the task. `write` runs in the same transaction, so either everything is recorded or nothing is. */
   async finish(result: Result, write?: (tx: Tx) => void): Promise<void> {
     const outcome = this.#outcomeOf(result)
-    // A provider that has only accepted the call is asked again, and `write` belongs to its answer.
+    // If the provider has only accepted the call, it is polled later, and `write` belongs with its final result.
     await this.end(outcome, 'result' in outcome ? write : undefined)
   }
 
   /**
-   * The next attempt begins after a pause. After the last one, somebody has to decide. An empty budget costs no attempt. With a `NotDone` that is `forGood`, the task is dropped.
-   * With any `NotDone`, a workflow is, and its steps are taken back.
+   * Fails the attempt. The next attempt starts after a backoff, and after the last one the task is escalated. An
+   * exhausted budget does not use up an attempt. A `NotDone` with `forGood` cancels the task. Any `NotDone` cancels a
+   * workflow and compensates its steps.
    */
   async fail(error: unknown): Promise<void> {
     await this.end(failureOf(error, this.taken.settings?.effect !== undefined))
   }
 
-  /** Puts the task back, for a time or until the task `behind` is over. The attempt does not count. */
+  /** Postpones the task for `ms`, or until the task `behind` has finished. The attempt is not counted. */
   async later(ms: number, behind?: string): Promise<void> {
     await this.end({ laterMs: ms, ...(behind !== undefined && { behind }) })
   }
 
-  /** Shows no more signs of life. Unless the attempt has ended, another one begins after its lease. */
+  /** Stops sending heartbeats. Unless the attempt has ended, another one starts when its lease expires. */
   leave(): void {
-    this.#over()
+    this.#markOver()
   }
 
   /** @internal */
   async end(outcome: Outcome, write?: (tx: Tx) => void): Promise<void> {
-    await this.#held(() => this.#tasks.finish(this.id, this.taken.attempt, outcome, write))
-    this.#over()
+    await this.#whileHeld(() => this.#tasks.finish(this.id, this.taken.attempt, outcome, write))
+    this.#markOver()
   }
 
   /** @internal */
   async carryOut(step: WorkStep): Promise<unknown> {
     const { id, attempt } = this.taken
     if (step.kind === 'time') return sleep(step.ms)
-    if (step.kind === 'keep') return this.#held(() => this.#tasks.keep(id, attempt))
+    if (step.kind === 'keep') return this.#whileHeld(() => this.#tasks.keep(id, attempt))
     if (step.kind !== 'end') return undefined
     return this.isOver ? this.#tasks.finish(id, attempt, step.outcome) : this.end(step.outcome)
   }
 
-  async #held<T>(work: () => Promise<T>): Promise<T> {
-    if (this.#stop.signal.aborted) throw this.#stop.signal.reason
+  async #whileHeld<T>(work: () => Promise<T>): Promise<T> {
+    if (this.#abort.signal.aborted) throw this.#abort.signal.reason
     try {
       return await work()
     } catch (error) {
@@ -183,32 +192,32 @@ export class Attempt<Input, Result, Tx> implements AsyncDisposable {
     }
   }
 
-  /** Never resolves if the attempt ends before. */
+  /** Never resolves if the attempt ends first. */
   #untilRenewal(ms: number): Promise<void> {
-    return new Promise((resolve) => (this.#renewal = setTimeout(resolve, Math.min(ms, mostTimerMs))))
+    return new Promise((resolve) => (this.#renewal = setTimeout(resolve, Math.min(ms, maxTimerMs))))
   }
 
   #timeOut(timeoutMs: number): void {
     const error = `the attempt took longer than ${timeoutMs} ms`
-    // If this fails, the attempt is lost after its lease.
+    // If this fails, the attempt is lost when its lease expires.
     this.#tasks.finish(this.id, this.taken.attempt, { error }).catch(() => undefined)
     this.#lose(new SkeinError('stale_fence', `${this.id}: ${error}`))
   }
 
   #lose(error: SkeinError): void {
     if (this.isOver) return
-    this.#over()
-    this.#stop.abort(error)
+    this.#markOver()
+    this.#abort.abort(error)
   }
 
-  #over(): void {
+  #markOver(): void {
     this.working.isOver = true
     clearTimeout(this.#renewal)
     clearTimeout(this.#deadline)
-    this.#end()
+    this.#resolveOver()
   }
 
-  /** An attempt that is left without an end counts as failed at once. */
+  /** An attempt that is disposed without an outcome fails immediately. */
   async [Symbol.asyncDispose](): Promise<void> {
     if (!this.isOver) await this.fail('the worker left it without a result')
   }

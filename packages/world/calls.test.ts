@@ -2,11 +2,15 @@ import { expect, test } from 'vitest'
 import type { Value } from '../../src/base/value.ts'
 import { providerKey } from '../../src/tasks/attempts.ts'
 import type { Outcome, TakenTask } from '../../src/tasks/task-operations.ts'
-import { Working, effectSteps, type ProviderFacts } from './calls.ts'
-import { attemptsIn } from '../../src/tasks/task.ts'
+import { AttemptProtocol, effectSteps, type ProviderCapabilities } from './calls.ts'
+import { parseAttempts } from '../../src/tasks/task.ts'
 
 /** The steps and the outcome of an attempt. `found`: what the provider has when it is asked. */
-function stepsOf(taken: Partial<TakenTask>, provider: Partial<ProviderFacts>, found?: Outcome): readonly unknown[] {
+function stepsOf(
+  taken: Partial<TakenTask>,
+  provider: Partial<ProviderCapabilities>,
+  found?: Outcome,
+): readonly unknown[] {
   const steps = effectSteps(taken, { canFind: false, isKeyed: false, findAfterMs: 100, ...provider })
   const all: unknown[] = []
   for (let step = steps.next(); ; step = steps.next(step.value === 'look' ? found : { result: 1 })) {
@@ -44,7 +48,7 @@ test('[EF1] a provider with keys is called at once, and one that nothing can tel
 
 test('[EF2] attempts have the same idempotency key until it is certain that nothing has happened', () => {
   const key = (id: string, round: number): string => {
-    const [attempt] = attemptsIn({ [id]: { start: [{ by: 'ann', round }] } })
+    const [attempt] = parseAttempts({ [id]: { start: [{ by: 'ann', round }] } })
     return attempt === undefined ? '' : providerKey('shop', 'refund/1', attempt)
   }
   expect(key('1-a', 0)).toBe(key('2-b', 0))
@@ -54,7 +58,7 @@ test('[EF2] attempts have the same idempotency key until it is certain that noth
 test('an attempt that stands for missing ones disappears when the one that did the task arrives', () => {
   const missing = { '1999-missing': { start: [{ by: 'unknown', at: 1 }], lost: true } }
   const ended = (end: object) => ({ '1001-a': { start: [{ by: 'ann', at: 1 }], end: [end] } })
-  const idsOf = (value: object): readonly string[] => attemptsIn(value as Value).map(({ id }) => id)
+  const idsOf = (value: object): readonly string[] => parseAttempts(value as Value).map(({ id }) => id)
   expect(idsOf({ ...missing, ...ended({ kind: 'failed', at: 2, error: 'no luck' }) })).toEqual([
     '1001-a',
     '1999-missing',
@@ -65,7 +69,7 @@ test('an attempt that stands for missing ones disappears when the one that did t
 test('a program that stands still while it renews its attempt renews it again before the call', () => {
   let nowMs = 0
   const taken = { leaseMs: 1_000, settings: { effect: {} } } as unknown as TakenTask
-  const work = new Working(taken, () => nowMs).act({ canFind: false, isKeyed: false, findAfterMs: 100 })
+  const work = new AttemptProtocol(taken, () => nowMs).act({ canFind: false, isKeyed: false, findAfterMs: 100 })
   const next = (): unknown => work.next().value
   expect(next()).toEqual({ kind: 'keep' })
   nowMs = 8_000

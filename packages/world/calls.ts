@@ -1,92 +1,93 @@
 /**
- * The steps of a worker at a task: it shows signs of life, calls the provider of an effect in an order in which no crash can hide what happened,
- * and reports the outcome until the node has it. It has no clock, timer or promise. The library for workers and the simulator carry out its steps.
+ * The worker's protocol for one attempt: it sends heartbeats, orders the calls to an effect's provider so that no crash
+ * can hide what happened, and reports the outcome until the node has recorded it. It uses no clock, timer or promise;
+ * the worker library and the simulator execute its steps.
  */
 import { SkeinError } from '../../src/base/errors.ts'
 import { renewAfter, retryAfter } from '../../src/base/lease.ts'
 import type { Outcome, TakenTask } from '../../src/tasks/task-operations.ts'
 
-export interface ProviderFacts {
-  /** It can be asked for the thing. */
+export interface ProviderCapabilities {
+  /** Whether the provider can be queried for the resource. */
   readonly canFind: boolean
-  /** It recognises a repeated call by its idempotency key. */
+  /** Whether the provider deduplicates calls by idempotency key. */
   readonly isKeyed: boolean
-  /** A new thing can be found after this time at the latest. */
+  /** The provider's visibility delay: a new resource can be found after at most this time. */
   readonly findAfterMs: number
 }
 
-/** Ask the provider for the thing, or have it made. */
+/** `look` queries the provider for the resource, and `call` performs the effect. */
 export type EffectStep = 'look' | 'call'
 
 export type WorkStep =
   | { readonly kind: EffectStep }
-  /** A sign of life. Fails if the attempt was lost. */
+  /** Sends a heartbeat. Fails if the attempt was lost. */
   | { readonly kind: 'keep' }
-  /** The attempt ends. */
+  /** Ends the attempt with an outcome. */
   | { readonly kind: 'end'; readonly outcome: Outcome }
   | { readonly kind: 'time'; readonly ms: number }
 
-/** Yields what the worker does. The result is passed back in, or thrown. */
+/** Yields the steps for the worker to execute. The result of each is passed back in, or thrown. */
 type Work<T> = Generator<WorkStep, T, unknown>
 
-/** How long to wait before the provider is asked again for a thing that it has accepted. A guess. */
-const acceptedMs = 5_000
-/** How long to wait after an error that has nothing to do with a task, such as a node that is away. */
-export const againMs = 1_000
-/** How often the end of an attempt is reported. After that, the attempt is lost with its lease. */
-const endingTries = 10
-/** A receipt is worth waiting for, also while a disk is full. */
-const receiptTries = 3_600
+/** Polling interval for a resource whose creation the provider has accepted. Untuned. */
+const acceptedPollMs = 5_000
+/** Delay before retrying after an error unrelated to any task, such as an unreachable node. */
+export const workerRetryMs = 1_000
+/** Maximum tries to report an outcome. After that, the attempt is lost when its lease expires. */
+const maxReportTries = 10
+/** An outcome with a receipt is worth retrying for much longer, for example while a disk is full. */
+const maxReceiptReportTries = 3_600
 
-/** The worker of one attempt. */
-export class Working {
-  /** The attempt has ended, or was lost. */
+/** The worker-side state of one attempt. */
+export class AttemptProtocol {
+  /** Whether the attempt has ended or was lost. */
   isOver = false
   readonly #taken: TakenTask
-  readonly #steadyMs: () => number
-  /** The last sign of life. */
-  #seenMs: number
+  readonly #monotonicMs: () => number
+  /** When the last successful heartbeat was sent. */
+  #lastHeartbeatMs: number
 
-  constructor(taken: TakenTask, steadyMs: () => number) {
+  constructor(taken: TakenTask, monotonicMs: () => number) {
     this.#taken = taken
-    this.#steadyMs = steadyMs
-    this.#seenMs = steadyMs()
+    this.#monotonicMs = monotonicMs
+    this.#lastHeartbeatMs = monotonicMs()
   }
 
-  /** Shows signs of life until the attempt is over. */
+  /** Sends heartbeats until the attempt is over. */
   *renew(): Work<void> {
-    for (let part = renewAfter; !this.isOver;) {
-      yield { kind: 'time', ms: part * this.#taken.leaseMs }
+    for (let leaseFraction = renewAfter; !this.isOver;) {
+      yield { kind: 'time', ms: leaseFraction * this.#taken.leaseMs }
       if (this.isOver) return
       try {
-        yield* this.#keep()
-        part = renewAfter
+        yield* this.#heartbeat()
+        leaseFraction = renewAfter
       } catch {
-        // The node is away, or its disk is full. There is time left.
-        part = retryAfter
+        // The node is unreachable or its disk is full. Retry while the lease lasts.
+        leaseFraction = retryAfter
       }
     }
   }
 
-  *#keep(): Work<void> {
-    const nowMs = this.#steadyMs()
+  *#heartbeat(): Work<void> {
+    const nowMs = this.#monotonicMs()
     yield { kind: 'keep' }
-    this.#seenMs = nowMs
+    this.#lastHeartbeatMs = nowMs
   }
 
-  *act(provider: ProviderFacts): Work<Outcome> {
+  *act(provider: ProviderCapabilities): Work<Outcome> {
     const { settings, leaseMs } = this.#taken
     const steps = effectSteps(this.#taken, provider)
     let step = steps.next()
     while (step.done !== true) {
-      const isFresh = !this.isOver && this.#steadyMs() - this.#seenMs < leaseMs / 2
-      // Without keys a late call does harm, and the program may have stood still since the task was given to it.
+      const isFresh = !this.isOver && this.#monotonicMs() - this.#lastHeartbeatMs < leaseMs / 2
+      // Without idempotency keys a late call is harmful, and the process may have been paused since it took the task.
       const mayCall = isFresh && provider.isKeyed && settings?.exclusive !== true
       try {
         if (step.value === 'call' && !mayCall) {
-          // The program may stand still during that, too.
-          do yield* this.#keep()
-          while (this.#steadyMs() - this.#seenMs >= leaseMs / 2)
+          // The process may also be paused during the heartbeat.
+          do yield* this.#heartbeat()
+          while (this.#monotonicMs() - this.#lastHeartbeatMs >= leaseMs / 2)
         }
       } catch (error) {
         return { error: (error as Error).message }
@@ -96,56 +97,65 @@ export class Working {
     return step.value
   }
 
-  /** Reports the outcome until the node has it. After the attempt was lost, only what an effect has made is still worth knowing. */
+  /**
+   * Reports the outcome until the node has recorded it. Once the attempt is lost, only the result of an effect is still
+   * worth reporting.
+   */
   *end(outcome: Outcome): Work<void> {
-    const most = 'receipt' in outcome ? receiptTries : endingTries
+    const maxTries = 'receipt' in outcome ? maxReceiptReportTries : maxReportTries
     if (this.isOver && 'result' in outcome && this.#taken.isDoubtful !== undefined) yield { kind: 'end', outcome }
-    for (let tries = 0; !this.isOver && tries < most; tries++) {
+    for (let tries = 0; !this.isOver && tries < maxTries; tries++) {
       try {
         yield { kind: 'end', outcome }
         return
       } catch (error) {
-        // The node may be busy or its disk full. Otherwise it will not take this outcome.
-        if (!this.isOver && !(error instanceof SkeinError && error.retryable)) yield* this.#endWithout(outcome, error)
-        if (!this.isOver) yield { kind: 'time', ms: againMs }
+        // A retryable error means that the node is busy or its disk is full. Otherwise it will never accept this
+        // outcome.
+        if (!this.isOver && !(error instanceof SkeinError && error.retryable))
+          yield* this.#reportUnstorable(outcome, error)
+        if (!this.isOver) yield { kind: 'time', ms: workerRetryMs }
       }
     }
   }
 
-  *#endWithout(outcome: Outcome, error: unknown): Work<void> {
+  *#reportUnstorable(outcome: Outcome, error: unknown): Work<void> {
     try {
-      yield { kind: 'end', outcome: unstored(outcome, this.#taken, (error as Error).message) }
+      yield { kind: 'end', outcome: unstorableOutcome(outcome, this.#taken, (error as Error).message) }
     } catch {
       // The next try reports the outcome again.
     }
   }
 }
 
-/** The outcome cannot be stored, now or later. Another attempt would come to the same result, so somebody has to decide. */
-function unstored(outcome: Outcome, { isDoubtful }: TakenTask, why: string): Outcome {
-  if (!('result' in outcome)) return { error: why, ...(isDoubtful !== undefined && { isNotDone: true }) }
-  const made = outcome.receipt === undefined ? 'it was done' : `${outcome.receipt} was made`
-  return { isUnknown: true, error: `${made}, but its result cannot be stored: ${why}` }
+/**
+ * Returns the substitute for an outcome that can never be stored. Another attempt would produce the same result, so an
+ * operator has to decide.
+ */
+function unstorableOutcome(outcome: Outcome, { isDoubtful }: TakenTask, reason: string): Outcome {
+  if (!('result' in outcome)) return { error: reason, ...(isDoubtful !== undefined && { isNotDone: true }) }
+  const summary = outcome.receipt === undefined ? 'it was done' : `${outcome.receipt} was made`
+  return { isUnknown: true, error: `${summary}, but its result cannot be stored: ${reason}` }
 }
 
 /**
- * Yields each step, takes what came of it, and returns the outcome of the attempt. A look that finds nothing is answered with `undefined`.
+ * Yields each step of an effect, receives its result, and returns the outcome of the attempt. The result of a `look`
+ * that finds nothing is `undefined`.
  */
 export function* effectSteps(
   { isDoubtful = false, isAccepted = false, hasWaited = false }: Partial<TakenTask>,
-  { canFind, isKeyed, findAfterMs }: ProviderFacts,
+  { canFind, isKeyed, findAfterMs }: ProviderCapabilities,
 ): Generator<EffectStep, Outcome, Outcome | undefined> {
   if (isDoubtful && !canFind) return { isUnknown: true, error: 'this program cannot ask the provider' }
   if (canFind && (isDoubtful || isAccepted || !isKeyed)) {
-    const found = yield 'look'
-    if (found !== undefined && 'error' in found && !('isAccepted' in found)) {
-      const error = `the provider could not be asked: ${found.error}`
+    const lookup = yield 'look'
+    if (lookup !== undefined && 'error' in lookup && !('isAccepted' in lookup)) {
+      const error = `the provider could not be asked: ${lookup.error}`
       return { error, ...(!isDoubtful && !isAccepted && { isNotDone: true }) }
     }
-    const isPending = found === undefined || (isAccepted && 'isAccepted' in found)
-    if (!isPending) return { ...found, ...('result' in found && { isFound: true }) }
+    const isPending = lookup === undefined || (isAccepted && 'isAccepted' in lookup)
+    if (!isPending) return { ...lookup, ...('result' in lookup && { isFound: true }) }
     if (isAccepted || (isDoubtful && !hasWaited)) {
-      return { laterMs: isAccepted ? acceptedMs : findAfterMs, hasLooked: true }
+      return { laterMs: isAccepted ? acceptedPollMs : findAfterMs, hasLooked: true }
     }
   }
   return (yield 'call') ?? { result: null }

@@ -5,14 +5,14 @@ import { served } from '../../test/support/service/http/server.test-kit.ts'
 import { openNode } from '../../src/node/open/open.ts'
 import { openWorld, type System } from './index.ts'
 import { Client } from '../cli/client.ts'
-import type { Answer, Call, Table } from '../cli/command.ts'
+import type { CommandResult, Call, Table } from '../cli/command.ts'
 import { commands } from '../cli/commands/all-commands.ts'
 import { causeLines, type DriftSummary } from './drift-text.ts'
-import { commandIn, parse } from '../cli/parse.ts'
+import { matchCommand, parse } from '../cli/parse.ts'
 
 function asker(node: string) {
-  return async (...words: readonly string[]): Promise<Answer> => {
-    const found = commandIn(words, commands)
+  return async (...words: readonly string[]): Promise<CommandResult> => {
+    const found = matchCommand(words, commands)
     if (found === undefined) throw new Error(`there is no command ${words.join(' ')}`)
     const { args, options } = parse(found.command, found.rest)
     const call: Partial<Call> = {
@@ -21,7 +21,7 @@ function asker(node: string) {
       text: (option) => options.get(option)?.at(-1),
       client: () => new Client({ node, token: undefined, agent: 'operator' }),
     }
-    return (await found.command.run(call as Call)) as Answer
+    return (await found.command.run(call as Call)) as CommandResult
   }
 }
 

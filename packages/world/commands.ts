@@ -1,17 +1,17 @@
-/** Things outside that differ from what is wanted, for operators. */
+/** The `skein drift` commands, with which operators inspect external resources that differ from their desired state. */
 import type { TaskView } from '../../src/tasks/view.ts'
 import { pagesOf, type Client } from '../cli/client.ts'
-import { Refused, reasonOption, type Call, type Command } from '../cli/command.ts'
-import { causeLines, isClean, kindLines, nextText, type DriftSummary } from './drift-text.ts'
+import { CommandRejectedError, reasonOption, type Call, type Command } from '../cli/command.ts'
+import { causeLines, isClean, kindLines, nextActionText, type DriftSummary } from './drift-text.ts'
 import type { KindReport } from './report.ts'
 import { programName } from '../cli/program.ts'
 import { agoText } from '../cli/screen.ts'
-import { operate } from '../cli/commands/entries.ts'
-import { decide, resultOf } from '../cli/commands/tasks.ts'
+import { applyEntryOperation } from '../cli/commands/entries.ts'
+import { decideEscalation, awaitTaskResult } from '../cli/commands/tasks.ts'
 
 const space = { name: 'SPACE' } as const
-/** How long `--now` waits for a look. Then most likely no program has the reconciler. */
-const lookMs = 120_000
+/** How long `--now` waits for an observation. After that, most likely no worker runs the reconciler. */
+const observeTimeoutMs = 120_000
 
 export const driftCommands: readonly Command[] = [
   {
@@ -25,30 +25,30 @@ export const driftCommands: readonly Command[] = [
     },
     examples: ['skein drift cloud', 'skein drift cloud machine --now'],
     async run(call) {
-      const [inSpace = '', kind] = call.args
+      const [spaceName = '', kind] = call.args
       const client = call.client()
       if (call.has('now') || call.has('repair')) {
         const isLookOnly = !call.has('repair')
-        await look(call, await kindsOf(client, inSpace, kind), { isLookOnly })
+        await observe(call, await fetchKinds(client, spaceName, kind), { isLookOnly })
       }
-      const report = await reportOf(client, inSpace, kind)
+      const report = await fetchReport(client, spaceName, kind)
       const nowMs = Date.now()
-      const rows = report.things.flatMap((thing) =>
-        thing.differences.map((difference) => [
-          thing.kind,
-          thing.id,
+      const rows = report.things.flatMap((resource) =>
+        resource.differences.map((difference) => [
+          resource.kind,
+          resource.id,
           { text: difference.class, tone: difference.triage === 'lag' ? ('dim' as const) : ('bad' as const) },
           agoText(nowMs - difference.since),
           difference.why,
-          nextText(
-            inSpace,
-            thing,
+          nextActionText(
+            spaceName,
+            resource,
             difference,
-            report.kinds.find((one) => one.kind === thing.kind),
+            report.kinds.find((kindReport) => kindReport.kind === resource.kind),
           ),
         ]),
       )
-      const notes = report.kinds.flatMap((one) => kindLines(inSpace, one, nowMs))
+      const notes = report.kinds.flatMap((kindReport) => kindLines(spaceName, kindReport, nowMs))
       return {
         data: report,
         text: { columns: ['kind', 'id', 'class', 'since', 'why', 'what happens'], rows, none: 'no drift' },
@@ -63,10 +63,10 @@ export const driftCommands: readonly Command[] = [
     args: [space, { name: 'ID' }],
     examples: ['skein drift show cloud agent-7'],
     async run(call) {
-      const [inSpace = '', id = ''] = call.args
-      const report = await call.client().call('drift', { space: inSpace, thing: id })
-      const isFine = report.things.every(({ state }) => state === 'ready')
-      return { data: report, text: causeLines(inSpace, id, report, Date.now()).join('\n'), yes: isFine }
+      const [spaceName = '', id = ''] = call.args
+      const report = await call.client().call('drift', { space: spaceName, thing: id })
+      const isReady = report.things.every(({ state }) => state === 'ready')
+      return { data: report, text: causeLines(spaceName, id, report, Date.now()).join('\n'), yes: isReady }
     },
   },
   {
@@ -77,22 +77,22 @@ export const driftCommands: readonly Command[] = [
     options: reasonOption,
     examples: ['skein drift doubt cloud agent-7 --reason "it answers in the wrong language"'],
     async run(call) {
-      const [inSpace = '', id = ''] = call.args
+      const [spaceName = '', id = ''] = call.args
       const client = call.client()
-      const { things } = await client.call('drift', { space: inSpace, thing: id })
-      const own = things.filter((thing) => thing.id === id)
-      await look(call, own, { id, isLookOnly: true })
-      const report = await client.call('drift', { space: inSpace, thing: id })
-      const why = call.text('reason')
-      const question = `${id} looks wrong${why === undefined ? '' : `: ${why}`}. Look at it with \`${programName} drift show ${inSpace} ${id}\`, then say what was wrong`
+      const { things } = await client.call('drift', { space: spaceName, thing: id })
+      const matches = things.filter((resource) => resource.id === id)
+      await observe(call, matches, { id, isLookOnly: true })
+      const report = await client.call('drift', { space: spaceName, thing: id })
+      const reason = call.text('reason')
+      const question = `${id} looks wrong${reason === undefined ? '' : `: ${reason}`}. Look at it with \`${programName} drift show ${spaceName} ${id}\`, then say what was wrong`
       const task = `doubt/${id}/${crypto.randomUUID().slice(0, 8)}`
       const data = await client.call('addTask', {
-        space: inSpace,
+        space: spaceName,
         task,
-        input: { id, kinds: own.map(({ kind }) => kind) },
+        input: { id, kinds: matches.map(({ kind }) => kind) },
         ask: { question },
       })
-      const text = [...causeLines(inSpace, id, report, Date.now()), `A person is asked: ${task}`]
+      const text = [...causeLines(spaceName, id, report, Date.now()), `A person is asked: ${task}`]
       return { data, text: text.join('\n') }
     },
   },
@@ -104,21 +104,21 @@ export const driftCommands: readonly Command[] = [
     options: reasonOption,
     examples: ['skein drift mend cloud machine agent-7 --reason "the customer waits"'],
     async run(call) {
-      const [inSpace = '', kind = '', id = ''] = call.args
+      const [spaceName = '', kind = '', id = ''] = call.args
       const client = call.client()
-      const { things } = await client.call('drift', { space: inSpace, thing: id })
-      const [own] = things.filter((thing) => thing.kind === kind && thing.id === id)
-      const due = (own?.differences ?? []).filter(
+      const { things } = await client.call('drift', { space: spaceName, thing: id })
+      const [target] = things.filter((resource) => resource.kind === kind && resource.id === id)
+      const due = (target?.differences ?? []).filter(
         ({ would, question, triage }) => would !== undefined && question === undefined && triage === 'drift',
       )
-      for (const { class: name, system, since, why: what } of due) {
+      for (const { class: name, system, since, why: reason } of due) {
         const request = crypto.randomUUID()
         const task = `${kind}:mend/${request}`
-        const ask = { question: `May ${kind} ${id} be repaired? ${what}`, options: ['repair', 'leave'] }
-        await client.call('addTask', { space: inSpace, task, input: { id, class: name, system, since }, ask })
-        await decide(call, 'repair', task)
+        const ask = { question: `May ${kind} ${id} be repaired? ${reason}`, options: ['repair', 'leave'] }
+        await client.call('addTask', { space: spaceName, task, input: { id, class: name, system, since }, ask })
+        await decideEscalation(call, 'repair', task)
         const input = { request, id, approved: task }
-        await client.call('addTask', { space: inSpace, task: `${own?.tasks}:look/${request}`, input })
+        await client.call('addTask', { space: spaceName, task: `${target?.tasks}:look/${request}`, input })
       }
       const text =
         due.length === 0
@@ -147,40 +147,40 @@ export const driftCommands: readonly Command[] = [
 ]
 
 async function setPause(call: Call, op: 'enable' | 'disable', text: string) {
-  const [inSpace = '', scope = ''] = call.args
-  return { data: await operate(call, { type: 'flag', op }, [inSpace, `pause/${scope}`]), text }
+  const [spaceName = '', scope = ''] = call.args
+  return { data: await applyEntryOperation(call, { type: 'flag', op }, [spaceName, `pause/${scope}`]), text }
 }
 
-async function reportOf(client: Client, inSpace: string, kind: string | undefined): Promise<DriftSummary> {
+async function fetchReport(client: Client, spaceName: string, kind: string | undefined): Promise<DriftSummary> {
   let report: DriftSummary = { things: [], kinds: [] }
-  for await (const { things, kinds } of pagesOf(client, 'drift', { space: inSpace, kind })) {
+  for await (const { things, kinds } of pagesOf(client, 'drift', { space: spaceName, kind })) {
     report = { things: [...report.things, ...things], kinds }
   }
   return report
 }
 
-async function kindsOf(client: Client, inSpace: string, kind?: string): Promise<readonly KindReport[]> {
-  const { kinds } = await client.call('drift', { space: inSpace, limit: 1, ...(kind !== undefined && { kind }) })
+async function fetchKinds(client: Client, spaceName: string, kind?: string): Promise<readonly KindReport[]> {
+  const { kinds } = await client.call('drift', { space: spaceName, limit: 1, ...(kind !== undefined && { kind }) })
   return kinds
 }
 
-async function look(
+async function observe(
   call: Call,
   kinds: readonly { readonly kind: string; readonly tasks?: string }[],
-  what: { readonly id?: string; readonly isLookOnly: boolean },
+  options: { readonly id?: string; readonly isLookOnly: boolean },
 ): Promise<void> {
-  const [inSpace = ''] = call.args
+  const [spaceName = ''] = call.args
   const client = call.client()
   await Promise.all(
-    // Nodes of version 0.2 tell no `tasks`.
+    // Nodes of version 0.2 do not report `tasks`.
     kinds.map(async ({ kind, tasks = kind }) => {
       const request = crypto.randomUUID()
       const task = `${tasks}:look/${request}`
-      await client.call('addTask', { space: inSpace, task, input: { request, ...what } })
-      const { data, yes } = await resultOf(client, inSpace, task, lookMs)
+      await client.call('addTask', { space: spaceName, task, input: { request, ...options } })
+      const { data, yes } = await awaitTaskResult(client, spaceName, task, observeTimeoutMs)
       if (yes !== false) return
       const hint = `Start a program that defines the reconciler ${kind} and calls world.work().`
-      throw new Refused('not_looked', `nothing has looked at ${kind}: ${(data as TaskView).says}`, hint)
+      throw new CommandRejectedError('not_looked', `nothing has looked at ${kind}: ${(data as TaskView).says}`, hint)
     }),
   )
 }

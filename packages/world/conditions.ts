@@ -1,34 +1,37 @@
-/** What operators and users are told about a thing. */
+/** The conditions of a resource, as reported to operators and users. */
 import type { Difference } from '../../src/tasks/drift/difference.ts'
 
 export const conditions = ['Ready', 'Progressing', 'Degraded', 'Reconciling'] as const
 type Condition = (typeof conditions)[number]
 
-/** What a user of the thing should see. It never hides a difference behind a plain "processing". */
+/** The states shown to the users of a resource. They never hide a difference behind a generic "processing". */
 export const userStates = ['ready', 'pending', 'verifying', 'repair_needed', 'blocked_on_manual_review'] as const
 type UserState = (typeof userStates)[number]
 
-export interface Standing {
+export interface ResourceStatus {
   readonly conditions: readonly Condition[]
   readonly state: UserState
 }
 
-/** What goes on with the thing. */
-interface Work {
-  /** Repairs that are under way, and are neither paused nor waiting for an answer. */
+/** The work in progress on a resource. */
+interface PendingWork {
+  /** The number of repairs in progress that are neither paused nor awaiting a decision. */
   readonly repairs: number
   readonly questions: number
-  /** Something else is wanted than when the thing was looked at. */
+  /** Whether the desired state has changed since the last observation. */
   readonly isUnseen: boolean
 }
 
-export function standingOf(drift: readonly Difference[], { repairs, questions, isUnseen }: Work): Standing {
-  const isLate = isUnseen || drift.some(({ triage }) => triage === 'lag')
-  const isWrong = drift.some(({ triage }) => triage !== 'lag')
+export function resourceStatus(
+  drift: readonly Difference[],
+  { repairs, questions, isUnseen }: PendingWork,
+): ResourceStatus {
+  const isLagging = isUnseen || drift.some(({ triage }) => triage === 'lag')
+  const hasDrift = drift.some(({ triage }) => triage !== 'lag')
   const all: readonly (readonly [Condition, boolean])[] = [
     ['Ready', drift.length + repairs + questions === 0 && !isUnseen],
-    ['Progressing', isLate || repairs > 0],
-    ['Degraded', isWrong],
+    ['Progressing', isLagging || repairs > 0],
+    ['Degraded', hasDrift],
     ['Reconciling', repairs > 0],
   ]
   const state =
@@ -36,9 +39,9 @@ export function standingOf(drift: readonly Difference[], { repairs, questions, i
       ? 'blocked_on_manual_review'
       : repairs > 0
         ? 'verifying'
-        : isWrong
+        : hasDrift
           ? 'repair_needed'
-          : isLate
+          : isLagging
             ? 'pending'
             : 'ready'
   return { conditions: all.filter(([, holds]) => holds).map(([condition]) => condition), state }

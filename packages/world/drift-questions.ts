@@ -1,217 +1,246 @@
-/** Asks people about differences that no program can judge, once and in few words, and reads what they have answered. */
+/**
+ * Escalates the differences that a reconciler cannot judge to an operator, once each and concisely, and reads the
+ * decisions.
+ */
 import { digestOf } from '../../src/base/digest.ts'
 import { SkeinError } from '../../src/base/errors.ts'
 import { sentence } from '../../src/base/readable.ts'
 import { driftAnswers, type AnswerOption } from '../../src/tasks/drift/answers.ts'
-import type { Difference, DriftClass, Known } from '../../src/tasks/drift/difference.ts'
+import type { Difference, DriftClass, RecordedState } from '../../src/tasks/drift/difference.ts'
 import { fieldsIn } from '../../src/tasks/drift/known.ts'
-import { isForPeople, type Drift, type Policy } from '../../src/tasks/drift/repair.ts'
+import { shouldEscalate, type Drift, type RepairPolicy } from '../../src/tasks/drift/repair.ts'
 import type { TaskDoor } from '../../src/tasks/task-operations.ts'
 import type { Plan } from './reconciler.ts'
 import type { Callable, TaskWriter } from './task.ts'
 import type { World } from './world.ts'
 
-/** The subject of a question. If many things are alike, one question is about all of them. */
-interface Choice {
+/** The subject of an escalation. Many similar differences share one. */
+interface EscalationSubject {
   readonly class: DriftClass
   readonly system: string
   readonly count: number
-  /** Some of them. */
+  /** A sample of the resource ids. */
   readonly ids: readonly string[]
   readonly since: number
   readonly why: string
   readonly does: readonly AnswerOption[]
-  /** The number of all things, if this question is asked because so many of them would change at once. */
+  /** The total number of resources, if the reason for the escalation is that so many of them would change at once. */
   readonly all?: number
 }
 
-/** By the id of the question: undefined while nobody has answered. A question that is gone has no entry. */
-export type RepairAnswers = ReadonlyMap<string, string | undefined>
+/**
+ * Decisions by escalation id. The value is undefined while a decision is pending. An escalation that no longer exists
+ * has no entry.
+ */
+export type RepairDecisions = ReadonlyMap<string, string | undefined>
 
 interface Options {
-  /** The beginning of the names of its tasks. */
+  /** The prefix of the reconciler's task names. */
   readonly name: string
   readonly owner: string | undefined
-  readonly policy: Policy
+  readonly policy: RepairPolicy
   readonly graceMs: number
-  /** Puts the differences of these things on record. */
+  /** Records the differences of these resources. */
   readonly note: (records: readonly (readonly [id: string, drift: readonly Difference[]])[]) => Promise<void>
-  /** Has a thing looked at when the question is answered, or all things. */
+  /** Schedules an observation of one resource, or of all, for when the escalation has been decided. */
   readonly lookAfter: (question: string, id: string | undefined) => Promise<unknown>
 }
 
-/** Questions about alike things that are asked one by one. More of them share one. As for notices: people read five one by one. */
-const mostSingle = 5
-/** Things that one question names. A guess: a screen. */
-const mostNamed = 10
+/**
+ * Maximum number of individual escalations about similar differences; any more share one. As with notifications, people
+ * read five individually.
+ */
+const maxIndividualEscalations = 5
+/** Maximum number of resources named in one escalation. Untuned: about one screen. */
+const maxNamedResources = 10
 
-export const hasGone = 'the difference has gone'
+export const differenceGoneReason = 'the difference has gone'
 
-interface OpenQuestion {
+interface OpenEscalation {
   readonly id: string
-  readonly about: Partial<Choice>
+  readonly about: Partial<EscalationSubject>
 }
 
-export class DriftQuestions<Tx extends TaskWriter> {
+export class DriftEscalations<Tx extends TaskWriter> {
   readonly #options: Options
   readonly #name: string
   readonly #tasks: TaskDoor<Tx>
-  readonly #choice: Callable<Choice, unknown>
+  readonly #escalation: Callable<EscalationSubject, unknown>
 
-  constructor(world: World<Tx>, tasks: TaskDoor<Tx>, options: Options) {
+  constructor(worker: World<Tx>, tasks: TaskDoor<Tx>, options: Options) {
     const { name, owner } = options
     this.#options = options
     this.#tasks = tasks
     this.#name = `${name}:choice`
-    this.#choice = world.question(this.#name, {
+    this.#escalation = worker.question(this.#name, {
       key: keyOf,
-      ask: textOfChoice,
-      options: ({ does }) => Object.fromEntries(does.map((one) => [one.answer, sentence(one.does)])),
+      ask: escalationText,
+      options: ({ does }) => Object.fromEntries(does.map((option) => [option.answer, sentence(option.does)])),
       ...(owner !== undefined && { owner }),
     })
   }
 
-  /** Asks about each difference once. Alike ones share a question if there are many. `held`: they are too many to be repaired without asking. */
+  /**
+   * Escalates each difference once. Many similar differences share one escalation. `held` are those that are too
+   * numerous to repair without approval.
+   */
   async ask({ at: seenMs, looked, differences }: Plan, held?: ReadonlySet<Drift>): Promise<void> {
     const { graceMs, policy } = this.#options
-    // The first look that finds something asks nobody.
+    // The first observation of a difference never escalates it.
     const isOld = ({ since }: Drift): boolean => seenMs - since >= Math.max(graceMs, 1)
-    const isHeld = (one: Drift): boolean => held?.has(one) === true
+    const isHeld = (drift: Drift): boolean => held?.has(drift) === true
     const due = differences.filter(
-      (one) => one.question === undefined && (isHeld(one) || (isOld(one) && isForPeople(one, policy))),
+      (drift) => drift.question === undefined && (isHeld(drift) || (isOld(drift) && shouldEscalate(drift, policy))),
     )
     if (due.length === 0) return
     const open = await this.open()
     const byId = Map.groupBy(differences, ({ id }) => id)
-    const groupOf = (one: Drift): string => `${isHeld(one)} ${one.class} ${one.system} ${one.answers?.join(' ')}`
-    for (const alike of Map.groupBy(due, groupOf).values()) {
-      const [first] = alike as [Drift]
+    const groupOf = (drift: Drift): string =>
+      `${isHeld(drift)} ${drift.class} ${drift.system} ${drift.answers?.join(' ')}`
+    for (const similar of Map.groupBy(due, groupOf).values()) {
+      const [first] = similar as [Drift]
       if (isHeld(first)) {
-        await this.#askAbout(alike, byId, seenMs, looked)
+        await this.#escalate(similar, byId, seenMs, looked)
         continue
       }
-      const known = open.filter(({ about }) => about.class === first.class && about.system === first.system)
-      const isMany = known.length + alike.length > mostSingle
-      // While one is open that is about many, the others wait for the next one.
-      if (isMany && known.some(({ about }) => (about.count ?? 1) > 1)) continue
-      for (const some of isMany ? [alike] : alike.map((one) => [one])) await this.#askAbout(some, byId, seenMs)
+      const existing = open.filter(({ about }) => about.class === first.class && about.system === first.system)
+      const isMany = existing.length + similar.length > maxIndividualEscalations
+      // While a bulk escalation is open, further differences wait for the next one.
+      if (isMany && existing.some(({ about }) => (about.count ?? 1) > 1)) continue
+      for (const group of isMany ? [similar] : similar.map((drift) => [drift]))
+        await this.#escalate(group, byId, seenMs)
     }
   }
 
-  async #askAbout(
-    alike: readonly Drift[],
+  async #escalate(
+    similar: readonly Drift[],
     byId: ReadonlyMap<string, readonly Drift[]>,
-    seenMs: number,
-    all?: number,
+    observedMs: number,
+    total?: number,
   ): Promise<void> {
-    const [first] = alike as [Drift]
+    const [first] = similar as [Drift]
     const { policy, note, lookAfter } = this.#options
-    const isSingle = alike.length === 1
-    const ids = alike.slice(0, mostNamed).map(({ id }) => id)
-    const choice: Choice = {
+    const isSingle = similar.length === 1
+    const ids = similar.slice(0, maxNamedResources).map(({ id }) => id)
+    const choice: EscalationSubject = {
       class: first.class,
       system: first.system,
       why: first.why,
-      count: alike.length,
+      count: similar.length,
       ids,
-      since: isSingle ? first.since : seenMs,
-      does: driftAnswers(first, (system, verb) => policy.can(system, verb), namesOf(ids, alike.length)),
-      ...(all !== undefined && { all }),
+      since: isSingle ? first.since : observedMs,
+      does: driftAnswers(first, (system, verb) => policy.can(system, verb), namesOf(ids, similar.length)),
+      ...(total !== undefined && { all: total }),
     }
     const question = `${this.#name}/${keyOf(choice)}`
-    const asked = new Set(alike)
-    // The records come first: what names a question that is not there is asked about again.
+    const escalated = new Set(similar)
+    // Write the records first: a difference that refers to a nonexistent escalation is escalated again.
     await note(
-      alike.map(({ id }) => {
-        const drift = (byId.get(id) ?? []).map((one) => {
-          const { id: _, ...difference } = one
-          return asked.has(one) ? { ...difference, question } : difference
+      similar.map(({ id }) => {
+        const drift = (byId.get(id) ?? []).map((candidate) => {
+          const { id: _, ...difference } = candidate
+          return escalated.has(candidate) ? { ...difference, question } : difference
         })
         return [id, drift] as const
       }),
     )
-    await this.#choice.add(choice).catch((error: unknown) => {
-      // Another look has just asked, and describes it in other words.
+    await this.#escalation.add(choice).catch((error: unknown) => {
+      // A concurrent observation has just escalated this, with different wording.
       if (!(error instanceof SkeinError && error.code === 'idempotency_conflict')) throw error
     })
-    // The question was withdrawn, and is needed after all.
-    const isDropped = (await this.#tasks.get(question))?.state === 'dropped'
-    if (isDropped) await this.#tasks.answer(question, 'retry', 'the difference is there')
+    // The escalation was withdrawn, but is needed after all.
+    const isCancelled = (await this.#tasks.get(question))?.state === 'dropped'
+    if (isCancelled) await this.#tasks.answer(question, 'retry', 'the difference is there')
     await lookAfter(question, isSingle ? first.id : undefined)
   }
 
   /**
-   * Lets one difference be repaired, because a person has answered `repair` to a question about it. The question is any task with that difference
-   * as its input. What may go away by itself, is too young, or could do harm stays as it is.
+   * Approves the repair of one difference, because an operator has decided `repair` on an escalation about it. The
+   * escalation is any task with that difference as its input. A difference that may resolve by itself, is too recent,
+   * or is dangerous to repair is not approved.
    */
   async approve(id: string, question: string, drift: readonly Difference[]): Promise<void> {
     const { input, decision } = (await this.#tasks.get(question)) ?? {}
     const { id: of, class: kind, system, since } = fieldsIn(input)
-    const isMeant = (one: Difference): boolean =>
-      one.class === kind && one.system === system && one.since === since && mayBeApproved(one)
-    if (of !== id || decision?.answer !== 'repair' || !drift.some(isMeant)) return
-    await this.#options.note([[id, drift.map((one) => (isMeant(one) ? { ...one, question } : one))]])
+    const isTarget = (difference: Difference): boolean =>
+      difference.class === kind &&
+      difference.system === system &&
+      difference.since === since &&
+      mayBeApproved(difference)
+    if (of !== id || decision?.answer !== 'repair' || !drift.some(isTarget)) return
+    await this.#options.note([
+      [id, drift.map((difference) => (isTarget(difference) ? { ...difference, question } : difference))],
+    ])
   }
 
-  async open(): Promise<readonly OpenQuestion[]> {
-    // Version 0.2 asked how many things may change at once. Nobody would act on the answer.
+  async open(): Promise<readonly OpenEscalation[]> {
+    // Version 0.2 had `:limit` escalations about how many resources may change at once. Nothing acts on those decisions
+    // any more.
     const names = [this.#name, `${this.#options.name}:limit`]
     const all = await Promise.all(names.map((name) => this.#tasks.list({ name, state: 'asking' })))
-    return all.flatMap(({ tasks }) => tasks).map(({ id, input }) => ({ id, about: fieldsIn(input) as Partial<Choice> }))
+    return all
+      .flatMap(({ tasks }) => tasks)
+      .map(({ id, input }) => ({ id, about: fieldsIn(input) as Partial<EscalationSubject> }))
   }
 
   /**
-   * Nobody has to answer for what has gone away by itself. `open`: the questions that were there before all things were looked at. `present`: all
-   * differences that were found.
+   * Withdraws the escalations whose differences have resolved by themselves. `open` are the escalations that existed
+   * before the full observation, and `present` are all differences that it found.
    */
-  async withdraw(open: readonly OpenQuestion[], present: readonly Difference[]): Promise<void> {
-    const asked = new Set(present.map(({ question }) => question))
+  async withdraw(open: readonly OpenEscalation[], present: readonly Difference[]): Promise<void> {
+    const referenced = new Set(present.map(({ question }) => question))
     for (const { id } of open) {
-      if (!asked.has(id)) await this.#tasks.answer(id, 'drop', hasGone).catch(() => undefined)
+      if (!referenced.has(id)) await this.#tasks.answer(id, 'drop', differenceGoneReason).catch(() => undefined)
     }
   }
 
-  async answers(things: Iterable<{ readonly known: Known }>): Promise<RepairAnswers> {
+  async answers(resources: Iterable<{ readonly known: RecordedState }>): Promise<RepairDecisions> {
     const questions = new Set<string>()
-    for (const { known } of things) {
+    for (const { known } of resources) {
       for (const { question } of known.drift) if (question !== undefined) questions.add(question)
     }
-    const answers = new Map<string, string | undefined>()
+    const decisions = new Map<string, string | undefined>()
     for (const id of questions) {
       const { state, result, says = '' } = (await this.#tasks.get(id)) ?? {}
-      if (state === 'done') answers.set(id, typeof result === 'string' ? result : 'leave')
-      else if (state === 'dropped' && !says.includes(hasGone)) answers.set(id, 'leave')
-      else if (state === 'asking') answers.set(id, undefined)
+      if (state === 'done') decisions.set(id, typeof result === 'string' ? result : 'leave')
+      else if (state === 'dropped' && !says.includes(differenceGoneReason)) decisions.set(id, 'leave')
+      else if (state === 'asking') decisions.set(id, undefined)
     }
-    return answers
+    return decisions
   }
 }
 
 const mayBeApproved = ({ triage, would, notBefore, question }: Difference): boolean =>
   triage === 'drift' && would !== undefined && notBefore === undefined && question === undefined
 
-/** Without its task, a question has to be asked again, unless the answer is on record. */
-export function withAnswer(difference: Difference, answers: RepairAnswers): Difference {
+/**
+ * Applies the decision on a difference's escalation. If the task no longer exists, the difference must be escalated
+ * again, unless the decision is already recorded.
+ */
+export function withDecision(difference: Difference, decisions: RepairDecisions): Difference {
   const { question, answer: before, ...rest } = difference
-  // Without a question, the answer came from `decide`, which is asked at each look.
+  // Without an escalation, the decision came from `decide`, which is called at every observation.
   if (question === undefined) return rest
-  if (before !== undefined && !answers.has(question)) return difference
-  const answer = answers.get(question)
-  return { ...rest, ...(answers.has(question) && { question }), ...(answer !== undefined && { answer }) }
+  if (before !== undefined && !decisions.has(question)) return difference
+  const answer = decisions.get(question)
+  return { ...rest, ...(decisions.has(question) && { question }), ...(answer !== undefined && { answer }) }
 }
 
-/** The same difference asks once. If it has changed or comes back later, it is another one. */
-function keyOf({ ids, count, class: kind, system, since, why }: Choice): string {
+/**
+ * Returns the task key, so that a difference is escalated only once. One that has changed or recurs later gets a new
+ * key.
+ */
+function keyOf({ ids, count, class: kind, system, since, why }: EscalationSubject): string {
   return `${count === 1 ? ids[0] : '*'}/${kind}/${system}/${since}-${digestOf([why]).slice(0, 8)}`
 }
 
-function textOfChoice({ count, ids, why, all, system }: Choice): string {
+function escalationText({ count, ids, why, all, system }: EscalationSubject): string {
   const others = `${count}${all === undefined ? '' : ` of ${all}`} things are like this: ${namesOf(ids, count)}. The first: `
-  const doubt = all === undefined ? '' : `. They are so many that ${system} may have answered wrongly`
-  return `${count === 1 ? '' : others}${why}${doubt}. What should happen to ${count === 1 ? 'it' : 'them'}?`
+  const caveat = all === undefined ? '' : `. They are so many that ${system} may have answered wrongly`
+  return `${count === 1 ? '' : others}${why}${caveat}. What should happen to ${count === 1 ? 'it' : 'them'}?`
 }
 
-/** Such as `t-1, t-2 and 28 more`. */
+/** Formats a list of ids, for example `t-1, t-2 and 28 more`. */
 function namesOf(ids: readonly string[], count: number): string {
   return `${ids.join(', ')}${count > ids.length ? ` and ${count - ids.length} more` : ''}`
 }

@@ -1,33 +1,36 @@
-/** Reports of drift in words, for a terminal. */
+/** Formats drift reports for a terminal. */
 import { countText, durationText } from '../../src/base/readable.ts'
 import type { Difference } from '../../src/tasks/drift/difference.ts'
-import type { DriftAnswer, KindReport, OpenTask, ThingReport } from './report.ts'
+import type { DriftResponse, KindReport, OpenTask, ResourceReport } from './report.ts'
 import { programName, quoted } from '../cli/program.ts'
 import { agoText } from '../cli/screen.ts'
 
-export type DriftSummary = Pick<DriftAnswer, 'things' | 'kinds' | 'tasks'>
+export type DriftSummary = Pick<DriftResponse, 'things' | 'kinds' | 'tasks'>
 
-/** Whether everything was looked at, and is as it should be. Lag may still go away by itself. */
+/**
+ * Reports whether every kind was fully observed and has no drift. Differences classed as lag are ignored, because they
+ * may still resolve by themselves.
+ */
 export function isClean({ things, kinds }: DriftSummary): boolean {
-  const isSeen = kinds.every(
+  const isObserved = kinds.every(
     ({ at, failure, failed = {} }) => at !== undefined && failure === undefined && Object.keys(failed).length === 0,
   )
-  return kinds.length > 0 && isSeen && things.every(({ differences }) => differences.every(isLag))
+  return kinds.length > 0 && isObserved && things.every(({ differences }) => differences.every(isLag))
 }
 
 function isLag({ triage }: Difference): boolean {
   return triage === 'lag'
 }
 
-/** What happens to a difference, or why nothing does. */
-export function nextText(
+/** Describes what will happen to a difference, or why nothing will. */
+export function nextActionText(
   space: string,
-  { tasks: name, id, repairs }: ThingReport,
-  { class: found, system, would, leftAlone, question: asked }: Difference,
+  { tasks: name, id, repairs }: ResourceReport,
+  { class: driftClass, system, would, leftAlone, question: escalation }: Difference,
   { pause }: Partial<KindReport> = {},
 ): string {
   const repair = repairs.find(
-    (task) => task.id === asked || task.id.startsWith(`${name}:repair/${id}/${found}/${system}/`),
+    (task) => task.id === escalation || task.id.startsWith(`${name}:repair/${id}/${driftClass}/${system}/`),
   )
   if (repair?.options !== undefined) return answerText(space, repair)
   if (repair?.state === 'dropped') return `left alone: ${repair.says}`
@@ -42,18 +45,20 @@ function answerText(space: string, { id, says, options = [] }: OpenTask): string
   return `${says} To answer: ${programName} tasks answer ${quoted(space)} ${quoted(id)} ${answers}`
 }
 
-/** When the things of a kind were looked at, and what stands in the way. */
+/** Describes when a kind was last observed, and what is blocking its observation or repair. */
 export function kindLines(
   space: string,
   { kind, at, looked = 0, failed = {}, failure, pause }: KindReport,
   nowMs: number,
 ): string[] {
-  const seen =
+  const observed =
     at === undefined ? 'never looked at as a whole' : `${countText(looked, 'thing')}, seen ${agoText(nowMs - at)}`
   return [
-    `${kind}: ${seen}`,
+    `${kind}: ${observed}`,
     ...(failure === undefined ? [] : [`${kind}: ${failure}`]),
-    ...Object.entries(failed).map(([system, why]) => `${kind}: ${system} could not be asked for everything: ${why}`),
+    ...Object.entries(failed).map(
+      ([system, reason]) => `${kind}: ${system} could not be asked for everything: ${reason}`,
+    ),
     ...(pause === undefined
       ? []
       : [
@@ -62,31 +67,31 @@ export function kindLines(
   ]
 }
 
-/** Why a thing is as it is: its differences in all kinds, and those of the things that it names. */
+/** Explains the state of a resource: its differences in all kinds, and those of the resources that it references. */
 export function causeLines(space: string, id: string, report: DriftSummary, nowMs: number): string[] {
   const { things, kinds, tasks = [] } = report
-  const byId = Map.groupBy(things, (thing) => thing.id)
-  const told = new Set<string>()
-  const linesOf = (one: string, depth: number): string[] => {
-    told.add(one)
+  const byId = Map.groupBy(things, (resource) => resource.id)
+  const visited = new Set<string>()
+  const linesOf = (resourceId: string, depth: number): string[] => {
+    visited.add(resourceId)
     const indent = '  '.repeat(depth)
-    const own = byId.get(one) ?? []
-    const lines = own.flatMap((thing) => {
-      const kind = kinds.find((other) => other.kind === thing.kind)
-      const seen = kind?.at === undefined ? '' : `, seen ${agoText(nowMs - kind.at)}`
+    const own = byId.get(resourceId) ?? []
+    const lines = own.flatMap((resource) => {
+      const kind = kinds.find((other) => other.kind === resource.kind)
+      const observed = kind?.at === undefined ? '' : `, seen ${agoText(nowMs - kind.at)}`
       return [
-        `${indent}${thing.kind}  ${thing.state}${seen}`,
-        ...thing.differences
+        `${indent}${resource.kind}  ${resource.state}${observed}`,
+        ...resource.differences
           .toSorted((a, b) => a.since - b.since)
           .flatMap((difference) => [
             `${indent}  ${difference.why} (${difference.class} for ${durationText(Math.max(0, nowMs - difference.since))})`,
-            `${indent}    ${nextText(space, thing, difference, kind)}`,
+            `${indent}    ${nextActionText(space, resource, difference, kind)}`,
           ]),
       ]
     })
-    const causes = [...new Set(own.flatMap((thing) => thing.causes ?? []))]
+    const causes = [...new Set(own.flatMap((resource) => resource.causes ?? []))]
     for (const cause of causes) {
-      if (!told.has(cause))
+      if (!visited.has(cause))
         lines.push(`${indent}it names ${cause}, which differs as well:`, ...linesOf(cause, depth + 1))
     }
     return lines

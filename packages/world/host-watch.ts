@@ -1,49 +1,49 @@
-/** Notices soon when the things of a host have changed. A program that has ended tells nobody. */
+/** Polls the resources of a host to detect changes promptly, because a process that exits sends no notification. */
 import { sleep } from '../../src/base/waiting/timers.ts'
 import type { Found } from '../../src/tasks/drift/difference.ts'
 import { errorText } from './effect.ts'
 import type { System } from './system.ts'
 
-/** A guess: soon enough for a program that has ended. */
+/** Untuned: prompt enough to notice an exited process. */
 const pollMs = 3_000
-/** Asking the host takes at most this part of the time. A guess. */
-const mostPart = 1 / 30
-const listMs = 30_000
+/** Maximum fraction of time spent polling the host. Untuned. */
+const maxDutyCycle = 1 / 30
+const listTimeoutMs = 30_000
 
 export class HostWatch {
-  readonly #systems: readonly System[]
-  /** The state of the host at the last complete look. */
-  #shown = ''
+  readonly #adapters: readonly System[]
+  /** The state of the host at the last complete observation. */
+  #lastState = ''
 
-  constructor(systems: readonly System[]) {
-    this.#systems = systems
+  constructor(adapters: readonly System[]) {
+    this.#adapters = adapters
   }
 
-  /** Something may have been started, and may have ended before the host is asked again. */
+  /** Forces an observation at the next poll, because a process may have been started and may exit again before then. */
   forget(): void {
-    this.#shown = ''
+    this.#lastState = ''
   }
 
-  /** `look`: looks at everything. Resolves when the signal aborts. */
-  async run(look: () => Promise<unknown>, signal: AbortSignal): Promise<void> {
+  /** Calls `observe` whenever the host's state has changed. Resolves when the signal aborts. */
+  async run(observe: () => Promise<unknown>, signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
       const startMs = Date.now()
-      const now = await this.#now(signal).catch(errorText)
-      const pauseMs = Math.max(pollMs, (Date.now() - startMs) / mostPart)
-      if (now !== this.#shown) {
-        this.#shown = now
-        await look().catch(() => this.forget())
+      const state = await this.#readState(signal).catch(errorText)
+      const pauseMs = Math.max(pollMs, (Date.now() - startMs) / maxDutyCycle)
+      if (state !== this.#lastState) {
+        this.#lastState = state
+        await observe().catch(() => this.forget())
       }
       await sleep(pauseMs, signal).catch(() => undefined)
     }
   }
 
-  async #now(signal: AbortSignal): Promise<string> {
-    const shown: Omit<Found, 'activity'>[] = []
-    const listing = AbortSignal.any([signal, AbortSignal.timeout(listMs)])
-    for (const system of this.#systems) {
-      for await (const { activity: _, ...found } of system.list({ signal: listing })) shown.push(found)
+  async #readState(signal: AbortSignal): Promise<string> {
+    const resources: Omit<Found, 'activity'>[] = []
+    const listing = AbortSignal.any([signal, AbortSignal.timeout(listTimeoutMs)])
+    for (const adapter of this.#adapters) {
+      for await (const { activity: _, ...resource } of adapter.list({ signal: listing })) resources.push(resource)
     }
-    return JSON.stringify(shown)
+    return JSON.stringify(resources)
   }
 }

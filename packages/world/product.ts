@@ -1,7 +1,7 @@
-/** Things outside, and how they differ from what is wanted. */
-import type { Product } from '../../src/service/product.ts'
+/** Plugin that reports how external resources differ from their desired state. */
+import type { Plugin } from '../../src/service/product.ts'
 
 export const worldProduct = {
   name: 'world',
   operations: async () => (await import('./operations.ts')).driftOperations,
-} satisfies Product
+} satisfies Plugin

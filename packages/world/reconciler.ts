@@ -1,46 +1,60 @@
 /**
- * Keeps things outside as they are wanted. A sweep asks all systems for all things of a kind, writes down what it saw, compares, and adds a
- * task for each repair that is allowed. See docs/guide/drift.md.
+ * Drives external resources toward their desired state. Each sweep lists the resources of one kind from all providers,
+ * records the observed state, compares it with the desired state, and enqueues a task for every repair that the policy
+ * permits. See docs/guide/drift.md.
  */
-import { Things, reasonOf, runWrite, type Thing, type WorldEntries, type RecordWrite } from './things.ts'
+import { ResourceStore, reasonOf, runWrite, type ResourceState, type WorldEntries, type RecordWrite } from './things.ts'
 import { SkeinError } from '../../src/base/errors.ts'
 import { digestOf } from '../../src/base/digest.ts'
 import { limits } from '../../src/base/limits.ts'
 import { checkOptions } from '../../src/base/options.ts'
 import type { Value, Fields } from '../../src/base/value.ts'
-import { asAnswered, followPrefix } from '../../src/tasks/drift/answers.ts'
-import { compare, lagMs, restsOn } from './compare.ts'
-import { driftClasses, isEqual, isSame, nothingKnown, wanted } from '../../src/tasks/drift/difference.ts'
-import type { Difference, DriftClass, Found, Known, Look, Rules } from '../../src/tasks/drift/difference.ts'
+import { applyAnswer, followPrefix } from '../../src/tasks/drift/answers.ts'
+import { compare, lagMs, evidenceSources } from './compare.ts'
 import {
-  detectedValue,
-  knownFields,
+  driftClasses,
+  isEqual,
+  isSameDifference,
+  emptyRecordedState,
+  desiredSource,
+} from '../../src/tasks/drift/difference.ts'
+import type {
+  Difference,
+  DriftClass,
+  Found,
+  RecordedState,
+  Observation,
+  DriftRules,
+} from '../../src/tasks/drift/difference.ts'
+import {
+  encodeDetected,
+  encodeRecordedState,
   seenPrefix,
-  summaryOf,
+  summarizeDrift,
   sweepIn,
-  tasksName,
-  unseenIn,
+  reconcilerTaskPrefix,
+  observationFailure,
   wantFields,
 } from '../../src/tasks/drift/known.ts'
 import type { Sweep } from '../../src/tasks/drift/known.ts'
 import {
   earlierRepair,
-  isCounted,
-  isForPeople,
-  isTooMany,
-  mayFollow,
-  reasonNotTo,
-  repairIn,
-  repeatsIn,
-  usualAsk,
+  countsTowardRepairLimit,
+  shouldEscalate,
+  exceedsRepairLimit,
+  mayRepairAgain,
+  repairSkipReason,
+  parseRepair,
+  countRepeatedRepairs,
+  defaultEscalatedClasses,
 } from '../../src/tasks/drift/repair.ts'
-import type { Drift, EarlierRepair, Policy, Repair, Repaired } from '../../src/tasks/drift/repair.ts'
-import { followed } from './reference.ts'
+import type { Drift, EarlierRepair, RepairPolicy, Repair, RepairResult } from '../../src/tasks/drift/repair.ts'
+import { resolveDisputes } from './reference.ts'
 import { keyOfTask } from '../../src/tasks/task.ts'
 import type { Outcome, TaskDoor } from '../../src/tasks/task-operations.ts'
 import type { TaskView } from '../../src/tasks/view.ts'
 import type { Attempt } from './attempt.ts'
-import { DriftQuestions, hasGone, withAnswer, type RepairAnswers } from './drift-questions.ts'
+import { DriftEscalations, differenceGoneReason, withDecision, type RepairDecisions } from './drift-questions.ts'
 import { HostWatch } from './host-watch.ts'
 import type { System } from './system.ts'
 import type { Callable, Rate, TaskWriter } from './task.ts'
@@ -49,116 +63,150 @@ import type { World } from './world.ts'
 export interface ReconcilerOptions {
   readonly systems: Readonly<Record<string, System>>
   /**
-   * By field, and for `exists`: the system whose value counts, or `want` for the record. If it is left out, the record counts for all fields.
-   * For a field that is not named, the side counts that has changed it; if several have, nobody is right.
+   * The authority for each field, and for `exists`: the name of an adapter, or `want` for the desired-state record. If
+   * the option is omitted, the record is the authority for all fields. For a field that is not listed, the side that
+   * changed it wins; if several did, the field is disputed.
    */
   readonly authority?: Readonly<Record<string, string>>
-  /** The classes of differences that are mended. None by default. */
+  /** The classes of difference that are repaired. None by default. */
   readonly repair?: readonly DriftClass[]
   /**
-   * The classes about which a person is asked: by default `duplicate`, `unowned` and `unclear`. A class that `repair` names too is mended if the
-   * evidence is the best, and asked about otherwise. Classes that neither names are only reported.
+   * The classes that are escalated to an operator: by default `duplicate`, `unowned` and `unclear`. A class that is
+   * also in `repair` is repaired when confidence is highest, and escalated otherwise. Classes in neither list are only
+   * reported.
    */
   readonly ask?: readonly DriftClass[]
-  /** The agent or person who is to answer. */
+  /** The agent or operator who decides escalations. */
   readonly owner?: string
   /**
-   * A second, independent look before each repair: does the thing really differ in this way? If it says no, somebody has to decide. So neither
-   * a tool that lies nor a model that misread it can cause a repair alone.
+   * An independent check before each repair that the resource really differs in this way. If it returns false, the
+   * repair is escalated. Thus neither a tool that reports false data nor a model that misread it can cause a repair on
+   * its own.
    */
   readonly verify?: (id: string, difference: Difference, signal: AbortSignal) => Promise<boolean>
-  /** How often everything is looked at: 5 minutes by default. */
+  /** The interval between sweeps: 5 minutes by default. */
   readonly everyMs?: number
-  /** A difference may go away by itself for so long: a minute by default. */
+  /** How long a difference may take to resolve by itself: a minute by default. */
   readonly graceMs?: number
-  /** Something that works is stuck after so long without a sign of life and without progress: 10 minutes by default. */
+  /**
+   * How long a running resource may go without a heartbeat or progress before it counts as stuck: 10 minutes by
+   * default.
+   */
   readonly stuckMs?: number | ((id: string) => number | undefined)
-  /** So many things may be created, removed or restarted by one sweep before a person is asked: 10 by default, or a tenth of all. */
+  /**
+   * Maximum number of resources that one sweep may create, remove or restart without an operator's approval: by default
+   * 10, or a tenth of all resources.
+   */
   readonly mostAtOnce?: number
-  /** The whole fleet makes so many repairs of the kind within this time at most. */
+  /** Fleet-wide rate limit for repairs of this kind. */
   readonly rate?: Rate
-  /** A repair takes this time at most: a minute by default. */
+  /** Maximum duration of a repair: a minute by default. */
   readonly timeoutMs?: number
-  /** The part of the things that should be as wanted, on average: 0.99 by default. An alert tells if it is not so. */
+  /**
+   * The fraction of resources that should be in their desired state, on average: 0.99 by default. An alert fires if the
+   * target is missed.
+   */
   readonly target?: number
-  /** A thing that was never on record is not removed before this age, since its record may be on the way: a day by default. */
+  /**
+   * Minimum age before a resource that was never recorded may be removed, since its record may still be in flight: a
+   * day by default.
+   */
   readonly leastAgeMs?: number
   /**
-   * For systems of one host, which only this program can ask: the wall time at which the host was started. The program then looks soon after each
-   * change there, and makes everything again that the host has lost. Repairs before the start do not count when a thing needs one again and again.
+   * For adapters local to one host, which only this process can query: the wall time at which the host started. The
+   * process then observes the host soon after each change, and recreates whatever the host has lost. Repairs from
+   * before the start do not count toward the limit on repeated repairs.
    */
   readonly hostStartedMs?: number
-  /** Its tasks belong to the system: a token needs `admin` to add one, and no agent does over MCP. A keeper sets it. */
+  /**
+   * Marks the reconciler's tasks as system tasks: adding one requires the `admin` permission, and agents cannot add one
+   * over MCP. The agent controller sets this.
+   */
   readonly isOfSystem?: boolean
-  /** A decision about one thing, which outranks the rules for its class. */
+  /** Decides about one difference, overriding the policy for its class. */
   readonly decide?: (id: string, difference: Difference) => RepairDecision | undefined
 }
 
-/** `agreed`: somebody has asked for this change, so it is made at once, and however many others there are. Otherwise the reason to leave it alone. */
+/**
+ * `agreed` means that the change was explicitly requested, so it is made immediately, regardless of how many others
+ * there are. `leave` gives the reason to skip the repair.
+ */
 export type RepairDecision = 'agreed' | { readonly leave: string }
 
 export interface Plan {
-  /** When the look began: wall time in milliseconds. */
+  /** When the observation began: wall time in milliseconds. */
   readonly at: number
-  /** The number of things that were compared. */
+  /** The number of resources compared. */
   readonly looked: number
-  /** The systems that could not be asked for everything, with the reason. */
+  /** The providers that could not be listed completely, with the reason. */
   readonly failed: Readonly<Record<string, string>>
   readonly differences: readonly Drift[]
 }
 
-interface LookRequest {
-  /** All things without it. */
+interface ObserveRequest {
+  /** If absent, all resources are observed. */
   readonly id?: string
-  /** Names the request. A webhook gives the id of its event here, so a repeated one changes nothing. */
+  /** Identifies the request. A webhook passes its event id, so that a redelivery has no effect. */
   readonly request: string
-  /** Nothing is repaired, and nobody is asked. */
+  /** Observe only, without repairs or escalations. */
   readonly isLookOnly?: boolean
-  /** Look when this task has been answered. */
+  /** Observe once this escalation task has been decided. */
   readonly question?: string
-  /** The id of a task in which a person has asked for one repair: see `DriftQuestions.approve`. */
+  /** The id of a task in which an operator requested one repair: see `DriftEscalations.approve`. */
   readonly approved?: string
 }
 
-/** What a requested look found. The differences are on record. */
-type Looked = Omit<Sweep, 'at'>
+/** The summary of a requested observation. The differences themselves are in the records. */
+type ObservationSummary = Omit<Sweep, 'at'>
 
-/** A difference that is still there, and the thing in its system. */
-interface Present {
+/** A difference that still exists, and the resource as its provider lists it. */
+interface ConfirmedDifference {
   readonly present: Difference
   readonly found: readonly Found[]
   readonly failed: Plan['failed']
 }
 
-const usualEveryMs = 300_000
-const usualGraceMs = 60_000
-const usualStuckMs = 600_000
-const usualLeastAgeMs = 86_400_000
-/** A system that answers more slowly counts as one that cannot be asked. A guess. */
+const defaultEveryMs = 300_000
+const defaultGraceMs = 60_000
+const defaultStuckMs = 600_000
+const defaultMinAgeMs = 86_400_000
+/** A provider that takes longer to list counts as unobservable. Untuned, like the intervals and batch sizes below. */
 const listTimeoutMs = 120_000
-const usualFindAfterMs = 60_000
-/** A sweep that found what the last one did is written down only after this time. A guess: short beside `usualEveryMs`. */
-const reportedAgainMs = 15_000
-/** A provider that is away for an hour is waited for. Then somebody has to decide. */
+const defaultFindAfterMs = 60_000
+/**
+ * A sweep with the same result as the previous one is recorded only after this time, which is short compared with
+ * `defaultEveryMs`.
+ */
+const repeatReportMs = 15_000
+/** Enough retries to outlast a one-hour provider outage. After that, the repair is escalated. */
 const repairAttempts = 20
-/** More than a task keeps on record. A sweep comes back for years, and its program may be killed now and then. */
+/**
+ * More attempts than a task's record retains. The sweep task recurs for years, and its worker may be killed now and
+ * then.
+ */
 const sweepAttempts = 1_000
-/** Changes of what is wanted are looked at together after this time. A guess. */
-const gatherMs = 500
-/** Looks at a host cost little. A guess. */
-const hostGatherMs = 50
-/** A fleet that starts changes all the time. Nobody should wait for longer to see what has become of it. A guess. */
-const mostGatherMs = 3_000
-/** While changes keep coming, looks at everything take at most this part of the time. A guess. */
-const mostLooking = 1 / 5
-/** More changes at once are one look at everything. A guess. */
-const mostGathered = 10
-/** Repairs that are asked for at the same time, so that they share a write to the disk. A guess. */
-const addedAtOnce = 100
-/** Things of one system under one id that are put on record. There should be one. */
-const foundKept = 10
-/** The last repairs of one thing, class and system that are read. More than have to be counted, since some had nothing to do. */
-const repairsRead = 5
+/** Desired-state changes are debounced for this long and observed together. */
+const debounceMs = 500
+/** A shorter debounce for host-local adapters, which are cheap to observe. */
+const hostDebounceMs = 50
+/**
+ * Upper bound of the debounce. A fleet that is starting up changes constantly, and users should not wait longer to see
+ * its state.
+ */
+const maxDebounceMs = 3_000
+/** Maximum fraction of time spent on full observations while changes keep arriving. */
+const maxObserveDutyCycle = 1 / 5
+/** More simultaneous changes than this trigger one full observation. */
+const maxIndividualObservations = 10
+/** Repairs are enqueued in batches of this size, so that they share a disk write. */
+const repairBatchSize = 100
+/** Maximum number of resources recorded per provider and id. There should be only one. */
+const maxRecordedResources = 10
+/**
+ * How many recent repairs of one resource, class and provider are read. This is more than need counting, since some had
+ * nothing to do.
+ */
+const repairHistoryLength = 5
 
 const optionNames = [
   'systems',
@@ -182,62 +230,64 @@ const optionNames = [
 
 export class Reconciler<Tx extends TaskWriter> {
   readonly #kind: string
-  /** The beginning of the names of its tasks. */
+  /** The prefix of this reconciler's task names. */
   readonly #name: string
   readonly #space: WorldEntries<Tx>
-  readonly #things: Things<Tx>
+  readonly #resources: ResourceStore<Tx>
   readonly #tasks: TaskDoor<Tx>
-  readonly #systems: ReconcilerOptions['systems']
-  readonly #rules: Omit<Rules, 'stuckMs'>
+  readonly #adapters: ReconcilerOptions['systems']
+  readonly #rules: Omit<DriftRules, 'stuckMs'>
   readonly #stuckMs: (id: string) => number
-  /** Undefined for systems that other programs can ask too. */
+  /** Undefined for adapters that other processes can query too. */
   readonly #hostStartedMs: (() => number) | undefined
   readonly #host: HostWatch
-  readonly #mostAtOnce: number | undefined
-  readonly #policy: Policy
+  readonly #maxRepairsPerSweep: number | undefined
+  readonly #policy: RepairPolicy
   readonly #verify: ReconcilerOptions['verify']
   readonly #decide: ReconcilerOptions['decide']
   readonly #repair: Callable<Repair, unknown>
-  readonly #questions: DriftQuestions<Tx>
-  readonly #look: Callable<LookRequest, Looked | null>
+  readonly #escalations: DriftEscalations<Tx>
+  readonly #observeTask: Callable<ObserveRequest, ObservationSummary | null>
   readonly #everyMs: number
-  /** The same in each report of a sweep. */
+  /** The fields that are the same in every sweep report. */
   readonly #constant: Pick<Sweep, 'target' | 'isOfSystem'>
-  /** What this program last wrote down of a sweep. */
-  #reported: { readonly at: number; readonly sweep: Looked | undefined } = { at: 0, sweep: undefined }
-  /** When looks at single things led to a drastic repair, since the last sweep. */
-  #singles: readonly number[] = []
-  /** The difference that each attempt at a repair has found. */
-  readonly #looked = new WeakMap<object, Present>()
-  /** Things to look at soon, each with what has changed. */
+  /** The last sweep that this process recorded. */
+  #reported: { readonly at: number; readonly sweep: ObservationSummary | undefined } = { at: 0, sweep: undefined }
+  /**
+   * The times at which single-resource observations led to a repair that counts toward the limit, since the last sweep.
+   */
+  #singleRepairTimes: readonly number[] = []
+  /** The difference that each repair attempt has confirmed. */
+  readonly #confirmed = new WeakMap<object, ConfirmedDifference>()
+  /** The resources to observe soon, each with an id of the change that caused it. */
   readonly #changed = new Map<string, string>()
-  #lastLookMs = 0
+  #lastSweepDurationMs = 0
   #sweeping: Promise<unknown> = Promise.resolve()
 
   /** @internal */
   constructor(
-    world: World<Tx>,
+    worker: World<Tx>,
     space: WorldEntries<Tx> & { readonly tasks: TaskDoor<Tx> },
     kind: string,
-    given: ReconcilerOptions,
-    atWork: (begin: (signal: AbortSignal) => Promise<unknown>) => void,
+    input: ReconcilerOptions,
+    onStart: (begin: (signal: AbortSignal) => Promise<unknown>) => void,
   ) {
-    const options = checkOptions(given, optionNames)
-    const { systems, authority, repair = [], ask = usualAsk, owner, everyMs = usualEveryMs } = options
+    const options = checkOptions(input, optionNames)
+    const { systems, authority, repair = [], ask = defaultEscalatedClasses, owner, everyMs = defaultEveryMs } = options
     for (const [field, system] of Object.entries(authority ?? {})) {
-      if (system === wanted || system in systems) continue
+      if (system === desiredSource || system in systems) continue
       throw new SkeinError('invalid_argument', `the authority of ${field} is no system of ${kind}: ${system}`)
     }
-    const unknown = [...repair, ...ask].find((one) => !driftClasses.includes(one))
+    const unknown = [...repair, ...ask].find((driftClass) => !driftClasses.includes(driftClass))
     if (unknown !== undefined) throw new SkeinError('invalid_argument', `there is no class of drift called ${unknown}`)
     const { isOfSystem = false } = options
-    const name = tasksName(kind, isOfSystem)
+    const name = reconcilerTaskPrefix(kind, isOfSystem)
     this.#kind = kind
     this.#name = name
     this.#space = space
     this.#tasks = space.tasks
-    this.#things = new Things(kind, space, options.systems)
-    this.#systems = systems
+    this.#resources = new ResourceStore(kind, space, options.systems)
+    this.#adapters = systems
     this.#verify = options.verify
     this.#decide = options.decide
     this.#everyMs = everyMs
@@ -246,15 +296,16 @@ export class Reconciler<Tx extends TaskWriter> {
       throw new SkeinError('invalid_argument', 'target is a number from 0 to 1', { argument: 'target' })
     }
     this.#constant = { ...(target !== undefined && { target }), ...(isOfSystem && { isOfSystem }) }
-    const { graceMs = usualGraceMs, stuckMs = usualStuckMs, leastAgeMs = usualLeastAgeMs } = options
+    const { graceMs = defaultGraceMs, stuckMs = defaultStuckMs, leastAgeMs = defaultMinAgeMs } = options
     const authorities = new Map(Object.entries(authority ?? {}))
-    const authorityOf = (field: string): string | undefined => (authority ? authorities.get(field) : wanted)
-    const showsAfterMs = (system: string): number => Math.max(graceMs, systems[system]?.findAfterMs ?? usualFindAfterMs)
+    const authorityOf = (field: string): string | undefined => (authority ? authorities.get(field) : desiredSource)
+    const showsAfterMs = (system: string): number =>
+      Math.max(graceMs, systems[system]?.findAfterMs ?? defaultFindAfterMs)
     this.#rules = { authority: authorityOf, graceMs, showsAfterMs, leastAgeMs }
-    this.#stuckMs = (id) => (typeof stuckMs === 'number' ? stuckMs : (stuckMs(id) ?? usualStuckMs))
-    this.#mostAtOnce = options.mostAtOnce
+    this.#stuckMs = (id) => (typeof stuckMs === 'number' ? stuckMs : (stuckMs(id) ?? defaultStuckMs))
+    this.#maxRepairsPerSweep = options.mostAtOnce
     if (options.hostStartedMs !== undefined) {
-      // The clock of a host that has just started is often set right.
+      // A host's clock is often corrected shortly after it boots, so derive the start time from the monotonic clock.
       const [upMs, fromMs] = [Date.now() - options.hostStartedMs, performance.now()]
       this.#hostStartedMs = () => Date.now() - upMs - (performance.now() - fromMs)
     }
@@ -263,64 +314,64 @@ export class Reconciler<Tx extends TaskWriter> {
       repair,
       ask,
       can: (system, verb) =>
-        verb === 'link' || verb === 'import' || system === wanted || systems[system]?.[verb] !== undefined,
+        verb === 'link' || verb === 'import' || system === desiredSource || systems[system]?.[verb] !== undefined,
     }
-    this.#repair = world.task(`${name}:repair`, {
+    this.#repair = worker.task(`${name}:repair`, {
       key: ({ id, difference, number }: Repair) => `${id}/${difference.class}/${difference.system}/${number}`,
       attempts: repairAttempts,
       ...(options.rate !== undefined && { rate: options.rate }),
       ...(options.timeoutMs !== undefined && { timeoutMs: options.timeoutMs }),
       run: async (input, attempt) => {
-        const repaired = await this.#mend(input, attempt)
-        // Until the next look, the difference is still on record.
+        const repaired = await this.#runRepair(input, attempt)
+        // The difference stays recorded until the next observation.
         this.#noteChange(input.id, attempt.idempotencyKey)
         return repaired
       },
       once: {
-        // If nothing is left to do, an earlier attempt has done it, or somebody else.
+        // If the difference is gone, an earlier attempt or another actor has repaired it.
         find: async ({ id, difference }, attempt) => {
-          const present = await this.#present(id, difference, attempt.signal)
-          if (present !== undefined) return void this.#looked.set(attempt, present)
+          const present = await this.#confirmDifference(id, difference, attempt.signal)
+          if (present !== undefined) return void this.#confirmed.set(attempt, present)
           this.#noteChange(id, attempt.idempotencyKey)
           return { did: 'nothing' }
         },
-        findAfterMs: Math.max(...Object.values(systems).map((one) => one.findAfterMs ?? usualFindAfterMs)),
+        findAfterMs: Math.max(...Object.values(systems).map((adapter) => adapter.findAfterMs ?? defaultFindAfterMs)),
       },
     })
-    // A program of version 0.2 waited in such a task for an answer that nobody has to give any more.
-    world.task(`${name}:brake`, { key: () => '', run: () => null })
-    this.#look = world.task(`${name}:look`, {
-      key: ({ request }: LookRequest) => request,
+    // Version 0.2 waited in this task for a decision that is no longer needed, so complete it.
+    worker.task(`${name}:brake`, { key: () => '', run: () => null })
+    this.#observeTask = worker.task(`${name}:look`, {
+      key: ({ request }: ObserveRequest) => request,
       run: async ({ id, isLookOnly = false, question, approved }, attempt) => {
         if (question !== undefined && (await this.#tasks.get(question))?.state === 'asking') {
           await attempt.end({ laterMs: 0, behind: question })
           return null
         }
         if (id !== undefined && approved !== undefined)
-          await this.#questions.approve(id, approved, (await this.#things.records(id)).get(id)?.known.drift ?? [])
+          await this.#escalations.approve(id, approved, (await this.#resources.records(id)).get(id)?.known.drift ?? [])
         const { looked, failed, differences } = await (isLookOnly ? this.plan(id) : this.#sweep(id))
-        return { looked, failed, ...summaryOf(differences) }
+        return { looked, failed, ...summarizeDrift(differences) }
       },
     })
-    this.#questions = new DriftQuestions(world, space.tasks, {
+    this.#escalations = new DriftEscalations(worker, space.tasks, {
       name,
       owner,
       policy: this.#policy,
       graceMs,
       note: async (records) => {
         const writes = records.map(([id, drift]): RecordWrite => {
-          return [this.#things.seenKey(id), 'set', { drift: [drift as unknown as Value] }]
+          return [this.#resources.seenKey(id), 'set', { drift: [drift as unknown as Value] }]
         })
-        await this.#things.writeAll(writes, {})
+        await this.#resources.writeAll(writes, {})
       },
       lookAfter: (question, id) =>
-        this.#look.add({
+        this.#observeTask.add({
           request: `answer/${question.slice(question.indexOf('/') + 1)}`,
           question,
           ...(id !== undefined && { id }),
         }),
     })
-    const sweep = world.task(`${name}:sweep`, {
+    const sweep = worker.task(`${name}:sweep`, {
       key: () => 'all',
       attempts: sweepAttempts,
       run: async (_input: null, attempt) => {
@@ -328,154 +379,173 @@ export class Reconciler<Tx extends TaskWriter> {
         await attempt.later(everyMs)
       },
     })
-    atWork((signal) => {
-      void this.#follow(signal)
+    onStart((signal) => {
+      void this.#watchDesired(signal)
       if (options.hostStartedMs !== undefined) void this.#host.run(() => this.#sweep(), signal)
       return sweep.add(null)
     })
   }
 
-  /** Writes that a thing is wanted, with these fields, and has it looked at. */
+  /** Sets the desired state of a resource to these fields, and schedules an observation. */
   async want(id: string, fields: Fields = {}): Promise<void> {
-    await this.#wish([this.#things.wantKey(id), 'set', wantFields(fields)], id)
+    await this.#writeDesired([this.#resources.wantKey(id), 'set', wantFields(fields)], id)
   }
 
-  /** The thing is not wanted any more. */
+  /** Deletes the desired state of a resource. */
   async unwant(id: string): Promise<void> {
-    await this.#wish([this.#things.wantKey(id), 'delete'], id)
+    await this.#writeDesired([this.#resources.wantKey(id), 'delete'], id)
   }
 
-  async #wish(write: RecordWrite, id: string): Promise<void> {
+  async #writeDesired(write: RecordWrite, id: string): Promise<void> {
     const { durable, version } = this.#space.transact((tx) => runWrite(tx, write))
     await durable
-    await this.#lookSoon(id, await version)
+    await this.#scheduleObservation(id, await version)
   }
 
-  /** `change` names the reason for the look, so that two programs ask for one. */
-  async #lookSoon(id: string | undefined, change: string, waitMs: number = this.#rules.graceMs): Promise<void> {
+  /** Schedules an observation. `change` identifies its cause, so that two processes request only one. */
+  async #scheduleObservation(
+    id: string | undefined,
+    change: string,
+    waitMs: number = this.#rules.graceMs,
+  ): Promise<void> {
     if (this.#hostStartedMs !== undefined)
       return void setTimeout(() => void this.#sweep(id).catch(() => undefined), waitMs)
     const notBefore = new Date(Date.now() + waitMs)
-    await this.#look.add({ ...(id !== undefined && { id }), request: `${id ?? 'all'}/${change}` }, { notBefore })
+    await this.#observeTask.add({ ...(id !== undefined && { id }), request: `${id ?? 'all'}/${change}` }, { notBefore })
   }
 
-  /** Looks at things soon after something else is wanted of them, whoever wrote that. If this fails, the next sweep sees it. */
-  async #follow(signal: AbortSignal): Promise<void> {
-    const prefix = this.#things.wantKey('')
+  /**
+   * Watches the desired state and observes a resource soon after any writer changes it. If the watch fails, the next
+   * sweep picks up the change.
+   */
+  async #watchDesired(signal: AbortSignal): Promise<void> {
+    const prefix = this.#resources.wantKey('')
     try {
       for await (const event of this.#space.watch({ prefix, signal })) {
         if (event.kind !== 'change') continue
         this.#noteChange(event.key.slice(prefix.length), `${event.dot.origin}-${event.dot.seq.toString(36)}`)
       }
     } catch {
-      // The node closes, or this program may not read the space.
+      // The node is closing, or this worker may not read the space.
     }
   }
 
-  /** Many changes at once are one look at everything. */
+  /** Queues a resource for observation. Many simultaneous changes are coalesced into one full observation. */
   #noteChange(id: string, change: string): void {
     if (this.#changed.size === 0)
-      this.#gather(0, performance.now() + Math.max(mostGatherMs, this.#lastLookMs / mostLooking))
+      this.#debounce(0, performance.now() + Math.max(maxDebounceMs, this.#lastSweepDurationMs / maxObserveDutyCycle))
     this.#changed.set(id, change)
   }
 
-  /** Waits for more changes while they keep coming. */
-  #gather(known: number, untilMs: number): void {
-    const waitMs = this.#hostStartedMs === undefined ? gatherMs : hostGatherMs
+  /** Waits for as long as further changes keep arriving, up to `untilMs`. */
+  #debounce(previousSize: number, untilMs: number): void {
+    const waitMs = this.#hostStartedMs === undefined ? debounceMs : hostDebounceMs
     setTimeout(() => {
       const { size } = this.#changed
-      if (size > Math.max(1, known) && performance.now() < untilMs) this.#gather(size, untilMs)
-      else this.#lookAtChanged().catch(() => undefined)
+      if (size > Math.max(1, previousSize) && performance.now() < untilMs) this.#debounce(size, untilMs)
+      else this.#observeChanged().catch(() => undefined)
     }, waitMs)
   }
 
-  async #lookAtChanged(): Promise<void> {
-    const all = [...this.#changed]
+  async #observeChanged(): Promise<void> {
+    const changes = [...this.#changed]
     this.#changed.clear()
-    if (all.length <= mostGathered) for (const [id, change] of all) await this.#lookSoon(id, change)
-    else await this.#lookSoon(undefined, all.at(-1)?.[1] ?? '', 0)
+    if (changes.length <= maxIndividualObservations)
+      for (const [id, change] of changes) await this.#scheduleObservation(id, change)
+    else await this.#scheduleObservation(undefined, changes.at(-1)?.[1] ?? '', 0)
   }
 
-  /** Looks at everything, or at one thing, and says what it would do. Nothing outside is changed. */
+  /** Observes all resources, or one, and returns the planned repairs. No external resource is changed. */
   async plan(id?: string): Promise<Plan> {
     const nowMs = Date.now()
-    const { things, failed } = await this.#things.look(id, AbortSignal.timeout(listTimeoutMs))
-    const answers = await this.#questions.answers(things.values())
+    const { things, failed } = await this.#resources.look(id, AbortSignal.timeout(listTimeoutMs))
+    const answers = await this.#escalations.answers(things.values())
     const writes: RecordWrite[] = []
     const differences: Drift[] = []
     const detected: Drift[] = []
-    for (const [one, thing] of things) {
-      const { known } = thing
-      const now = this.#compare(one, thing, failed, nowMs, answers)
-      const key = this.#things.seenKey(one)
-      const isGone = thing.want === undefined && Object.keys(now.looks).length === 0 && now.drift.length === 0
-      if (isGone && known !== nothingKnown) writes.push([key, 'delete'])
-      else if (!isGone && !isEqual(knownFields(now), knownFields(known))) writes.push([key, 'set', knownFields(now)])
-      for (const difference of now.drift) {
-        differences.push({ id: one, ...difference })
-        if (!known.drift.some((before) => before.triage !== 'lag' && isSame(difference, before))) {
-          detected.push({ id: one, ...difference })
+    for (const [resourceId, resource] of things) {
+      const { known } = resource
+      const current = this.#compare(resourceId, resource, failed, nowMs, answers)
+      const key = this.#resources.seenKey(resourceId)
+      const isGone =
+        resource.want === undefined && Object.keys(current.looks).length === 0 && current.drift.length === 0
+      if (isGone && known !== emptyRecordedState) writes.push([key, 'delete'])
+      else if (!isGone && !isEqual(encodeRecordedState(current), encodeRecordedState(known)))
+        writes.push([key, 'set', encodeRecordedState(current)])
+      for (const difference of current.drift) {
+        differences.push({ id: resourceId, ...difference })
+        if (!known.drift.some((before) => before.triage !== 'lag' && isSameDifference(difference, before))) {
+          detected.push({ id: resourceId, ...difference })
         }
       }
     }
-    const looked = { looked: things.size, failed, ...summaryOf(differences) }
+    const looked = { looked: things.size, failed, ...summarizeDrift(differences) }
     const report = this.#report(nowMs, id === undefined ? looked : undefined, detected)
-    await this.#things.writeAll([...writes, ...report], failed)
-    if (id === undefined) this.#lastLookMs = Date.now() - nowMs
+    await this.#resources.writeAll([...writes, ...report], failed)
+    if (id === undefined) this.#lastSweepDurationMs = Date.now() - nowMs
     if (id === undefined && report.length > 0) this.#reported = { at: nowMs, sweep: looked }
     return { at: nowMs, looked: things.size, failed, differences }
   }
 
-  /** For reports and metrics: see `known.ts`. */
-  #report(at: number, sweep: Looked | undefined, detected: readonly Drift[]): readonly RecordWrite[] {
-    const found = detectedValue(at, detected)
-    const isNews =
+  /** Returns the writes that feed reports and metrics: see `known.ts`. */
+  #report(at: number, sweep: ObservationSummary | undefined, detected: readonly Drift[]): readonly RecordWrite[] {
+    const detectedField = encodeDetected(at, detected)
+    const shouldRecord =
       sweep !== undefined &&
-      (Math.abs(at - this.#reported.at) > reportedAgainMs || !isEqual(sweep, this.#reported.sweep))
+      (Math.abs(at - this.#reported.at) > repeatReportMs || !isEqual(sweep, this.#reported.sweep))
     const fields = {
-      ...(isNews && { sweep: [{ at, ...sweep, ...this.#constant }] }),
-      ...(found !== undefined && { detected: found }),
+      ...(shouldRecord && { sweep: [{ at, ...sweep, ...this.#constant }] }),
+      ...(detectedField !== undefined && { detected: detectedField }),
     }
     return Object.keys(fields).length === 0 ? [] : [[seenPrefix + this.#kind, 'set', fields]]
   }
 
-  /** Mends what the plan says, as far as it is still so when its turn comes. At most so many things are changed outside. */
+  /**
+   * Enqueues the plan's repairs, each of which runs only if its difference still exists by then. At most `atMost`
+   * external resources are changed.
+   */
   async apply(plan: Plan, { atMost = Infinity }: { readonly atMost?: number } = {}): Promise<void> {
-    await this.#mendAll(plan, atMost)
-    await this.#questions.ask(plan)
+    await this.#repairAll(plan, atMost)
+    await this.#escalations.ask(plan)
   }
 
-  async #mendAll({ at, differences }: Plan, atMost: number, held?: ReadonlySet<Drift>): Promise<void> {
-    const due = differences.filter((one) => one.leftAlone === undefined && held?.has(one) !== true)
-    const isOnRecord = ({ would, system }: Drift): boolean =>
-      would === 'link' || would === 'import' || system === wanted
-    for (let from = 0; from < due.length; from += addedAtOnce) {
-      const some = due.slice(from, from + addedAtOnce).filter(isOnRecord)
-      await Promise.all(some.map(({ id, ...difference }) => this.#mendRecord(id, difference)))
+  async #repairAll({ at, differences }: Plan, atMost: number, held?: ReadonlySet<Drift>): Promise<void> {
+    const due = differences.filter((drift) => drift.leftAlone === undefined && held?.has(drift) !== true)
+    const isRecordOnly = ({ would, system }: Drift): boolean =>
+      would === 'link' || would === 'import' || system === desiredSource
+    for (let from = 0; from < due.length; from += repairBatchSize) {
+      const batch = due.slice(from, from + repairBatchSize).filter(isRecordOnly)
+      await Promise.all(batch.map(({ id, ...difference }) => this.#repairRecord(id, difference)))
     }
-    const outside = due.filter((one) => !isOnRecord(one))
-    for (let [from, left] = [0, atMost]; from < outside.length && left > 0;) {
-      const some = outside.slice(from, from + Math.min(left, addedAtOnce))
-      const added = await Promise.all(some.map(({ id, ...difference }) => this.#addRepair(id, difference, at)))
-      left -= added.filter(Boolean).length
-      from += some.length
+    const external = due.filter((drift) => !isRecordOnly(drift))
+    for (let [from, remaining] = [0, atMost]; from < external.length && remaining > 0;) {
+      const batch = external.slice(from, from + Math.min(remaining, repairBatchSize))
+      const added = await Promise.all(batch.map(({ id, ...difference }) => this.#addRepair(id, difference, at)))
+      remaining -= added.filter(Boolean).length
+      from += batch.length
     }
   }
 
-  /** Returns false if such a repair is under way, was dropped, or is so recent that it may not show yet. */
-  async #addRepair(id: string, difference: Difference, seenMs: number): Promise<boolean> {
-    const { last, earlier: all } = await this.#repairsOf(id, difference)
-    const [before, ...others] = all
-    // While it waited, something else was wanted. If it may have made the thing, it goes on until that is known: another one could make a second thing.
-    const mayEnd = before?.state === 'waiting' || (before?.state === 'doubtful' && difference.would !== 'create')
-    const isOutdated = mayEnd && before.difference !== undefined && !isSame(difference, before.difference)
+  /**
+   * Enqueues a repair. Returns false if an equivalent one is in progress, was cancelled, or is so recent that it may
+   * not be visible yet.
+   */
+  async #addRepair(id: string, difference: Difference, observedMs: number): Promise<boolean> {
+    const { last, earlier: history } = await this.#repairsOf(id, difference)
+    const [before, ...others] = history
+    // The desired state may have changed while the last repair was waiting, which makes it obsolete. If it may have
+    // created the resource, it continues until that is known, because a new repair could create a duplicate.
+    const mayCancel = before?.state === 'waiting' || (before?.state === 'doubtful' && difference.would !== 'create')
+    const isOutdated = mayCancel && before.difference !== undefined && !isSameDifference(difference, before.difference)
     if (isOutdated)
-      await this.#tasks.answer(this.#repairId(id, difference, last), 'drop', hasGone).catch(() => undefined)
-    const earlier = isOutdated ? others : all
-    if (!mayFollow(difference, earlier[0], seenMs - this.#rules.showsAfterMs(difference.system), Date.now()))
+      await this.#tasks
+        .answer(this.#repairId(id, difference, last), 'drop', differenceGoneReason)
+        .catch(() => undefined)
+    const earlier = isOutdated ? others : history
+    if (!mayRepairAgain(difference, earlier[0], observedMs - this.#rules.showsAfterMs(difference.system), Date.now()))
       return false
-    // A person who has asked for it is not asked again.
-    const repeats = difference.answer === undefined ? await this.#repeats(id, difference, earlier, seenMs) : 0
+    // An operator who requested the repair is not asked again.
+    const repeats = difference.answer === undefined ? await this.#countRepeats(id, difference, earlier, observedMs) : 0
     try {
       await this.#repair.add(
         { id, difference, number: last + 1, repeats },
@@ -483,26 +553,34 @@ export class Reconciler<Tx extends TaskWriter> {
       )
       return true
     } catch (error) {
-      // Another look has just asked for it, and describes the difference in other words.
+      // A concurrent observation has just enqueued this repair, with different wording.
       if (error instanceof SkeinError && error.code === 'idempotency_conflict') return false
       throw error
     }
   }
 
-  /** A thing that was removed because nobody wanted it has not ended by itself, so only what was made since then counts. */
-  async #repeats(id: string, one: Difference, earlier: readonly EarlierRepair[], nowMs: number): Promise<number> {
+  /**
+   * Counts recent repeats of a repair. A resource that was removed because it was no longer desired did not fail, so
+   * only creations since that removal count.
+   */
+  async #countRepeats(
+    id: string,
+    difference: Difference,
+    earlier: readonly EarlierRepair[],
+    nowMs: number,
+  ): Promise<number> {
     const startedMs = this.#hostStartedMs?.() ?? 0
-    const count = repeatsIn(earlier, nowMs, one.to, startedMs)
-    if (count === 0 || one.class !== 'missing') return count
-    const [removal] = (await this.#repairsOf(id, { ...one, class: 'extra' })).earlier
-    return repeatsIn(earlier, nowMs, one.to, Math.max(startedMs, removal?.at ?? 0))
+    const count = countRepeatedRepairs(earlier, nowMs, difference.to, startedMs)
+    if (count === 0 || difference.class !== 'missing') return count
+    const [removal] = (await this.#repairsOf(id, { ...difference, class: 'extra' })).earlier
+    return countRepeatedRepairs(earlier, nowMs, difference.to, Math.max(startedMs, removal?.at ?? 0))
   }
 
   #repairId(id: string, difference: Difference, number: number | ''): string {
     return `${this.#name}:repair/${id}/${difference.class}/${difference.system}/${number}`
   }
 
-  /** The last repairs of such a difference, the latest first, without the given task. */
+  /** Returns the recent repairs of such a difference, latest first, excluding the task `without`. */
   async #repairsOf(
     id: string,
     difference: Difference,
@@ -516,7 +594,7 @@ export class Reconciler<Tx extends TaskWriter> {
       if (Number.isSafeInteger(number)) last = Math.max(last, number)
     }
     const earlier: EarlierRepair[] = []
-    for (let number = last; number > last - repairsRead; number--) {
+    for (let number = last; number > last - repairHistoryLength; number--) {
       if (`${ids}${number}` === without) continue
       const task = await this.#tasks.get(`${ids}${number}`)
       if (task === undefined) break
@@ -525,7 +603,7 @@ export class Reconciler<Tx extends TaskWriter> {
     return { last, earlier }
   }
 
-  /** One look after another, so that none overwrites what the other has noted. */
+  /** Runs sweeps one at a time, so that none overwrites what another has recorded. */
   #sweep(id?: string): Promise<Plan> {
     if (id !== undefined) this.#host.forget()
     const sweep = this.#sweeping.then(() => this.#sweepNow(id))
@@ -534,166 +612,203 @@ export class Reconciler<Tx extends TaskWriter> {
   }
 
   async #sweepNow(id: string | undefined): Promise<Plan> {
-    // A question that another program asks meanwhile is not known to this look.
-    const open = id === undefined ? await this.#questions.open() : []
+    // List escalations before observing: one that another process creates meanwhile must not be withdrawn by this
+    // sweep.
+    const open = id === undefined ? await this.#escalations.open() : []
     const repairs =
       id === undefined ? await this.#tasks.list({ name: `${this.#name}:repair`, state: 'asking' }) : undefined
     const plan = await this.plan(id)
-    await this.#questions.withdraw(open, plan.differences)
+    await this.#escalations.withdraw(open, plan.differences)
     await this.#withdrawRepairs(repairs?.tasks ?? [], plan.differences)
-    // A second look has to agree before anything is removed, restarted or asked.
-    const isNew = (one: Drift): boolean =>
-      one.since === plan.at && (one.triage === 'lag' || isForPeople(one, this.#policy))
-    for (const waitMs of new Set(plan.differences.filter(isNew).map((one) => lagMs(one, this.#rules))))
-      await this.#lookSoon(id, `again/${plan.at}/${waitMs}`, waitMs)
-    const counted = new Set(plan.differences.filter((one) => isCounted(one, this.#hostStartedMs !== undefined)))
-    const count = new Set(Array.from(counted, (one) => one.id)).size
-    // The same empty answer can mislead many looks at single things. Those since the last sweep count together.
-    this.#singles = id === undefined ? [] : this.#singles.filter((at) => plan.at - at < this.#everyMs)
-    const all = id === undefined ? plan.looked : await this.#lastLooked()
-    const isHeld = isTooMany(this.#singles.length + count, all, this.#mostAtOnce)
-    if (!isHeld && id !== undefined && count > 0) this.#singles = [...this.#singles, plan.at]
+    // A second observation must confirm a difference before anything is removed, restarted or escalated.
+    const isNew = (drift: Drift): boolean =>
+      drift.since === plan.at && (drift.triage === 'lag' || shouldEscalate(drift, this.#policy))
+    for (const waitMs of new Set(plan.differences.filter(isNew).map((drift) => lagMs(drift, this.#rules))))
+      await this.#scheduleObservation(id, `again/${plan.at}/${waitMs}`, waitMs)
+    const counted = new Set(
+      plan.differences.filter((drift) => countsTowardRepairLimit(drift, this.#hostStartedMs !== undefined)),
+    )
+    const count = new Set(Array.from(counted, (drift) => drift.id)).size
+    // The same empty response can mislead many single-resource observations, so those since the last sweep count
+    // together.
+    this.#singleRepairTimes =
+      id === undefined ? [] : this.#singleRepairTimes.filter((at) => plan.at - at < this.#everyMs)
+    const total = id === undefined ? plan.looked : await this.#lastSweepSize()
+    const isHeld = exceedsRepairLimit(this.#singleRepairTimes.length + count, total, this.#maxRepairsPerSweep)
+    if (!isHeld && id !== undefined && count > 0) this.#singleRepairTimes = [...this.#singleRepairTimes, plan.at]
     const held = isHeld ? counted : undefined
-    await this.#mendAll(plan, Infinity, held)
-    // The next sweep asks about what a look at a single thing has held.
-    await this.#questions.ask(plan, id === undefined ? held : undefined)
+    await this.#repairAll(plan, Infinity, held)
+    // Repairs that a single-resource observation holds back are escalated by the next sweep.
+    await this.#escalations.ask(plan, id === undefined ? held : undefined)
     return plan
   }
 
-  /** Nobody has to agree to a repair of a difference that has gone. */
-  async #withdrawRepairs(asking: readonly TaskView[], present: readonly Drift[]): Promise<void> {
-    for (const { id: task, input, question } of asking) {
-      const repair = repairIn(input)
+  /** Withdraws pending approvals for repairs whose difference no longer exists. */
+  async #withdrawRepairs(escalated: readonly TaskView[], present: readonly Drift[]): Promise<void> {
+    for (const { id: task, input, question } of escalated) {
+      const repair = parseRepair(input)
       if (question?.why !== 'approve' || repair === undefined) continue
-      if (present.some((one) => one.id === repair.id && isSame(one, repair.difference))) continue
-      await this.#tasks.answer(task, 'no', hasGone).catch(() => undefined)
+      if (present.some((drift) => drift.id === repair.id && isSameDifference(drift, repair.difference))) continue
+      await this.#tasks.answer(task, 'no', differenceGoneReason).catch(() => undefined)
     }
   }
 
-  /** The number of things in the last sweep. */
-  async #lastLooked(): Promise<number> {
+  /** Returns the number of resources in the last sweep. */
+  async #lastSweepSize(): Promise<number> {
     const { value } = (await this.#space.record(seenPrefix + this.#kind).get()) as { readonly value: unknown }
     return sweepIn(value)?.looked ?? 0
   }
 
   #compare(
     id: string,
-    { want, known, found }: Thing,
+    { want, known, found }: ResourceState,
     failed: Plan['failed'],
     nowMs: number,
-    answers: RepairAnswers,
-  ): Known {
-    const looks: Record<string, Look> = {}
-    for (const name of Object.keys(this.#systems)) {
-      looks[name] = { found: found.get(name) ?? [], isComplete: unseenIn(failed, name, id) === undefined }
+    decisions: RepairDecisions,
+  ): RecordedState {
+    const observations: Record<string, Observation> = {}
+    for (const name of Object.keys(this.#adapters)) {
+      observations[name] = {
+        found: found.get(name) ?? [],
+        isComplete: observationFailure(failed, name, id) === undefined,
+      }
     }
-    const shown = Object.keys(this.#systems).flatMap((name) => {
-      const all = found.get(name)?.slice(0, foundKept)
+    const observed = Object.keys(this.#adapters).flatMap((name) => {
+      const all = found.get(name)?.slice(0, maxRecordedResources)
       const stored = all?.map(({ id, of, fields, link }) => {
         return { id, ...(of !== undefined && { of }), fields, ...(link !== undefined && { link }) }
       })
-      // What a system showed last stays on record while it cannot be asked.
-      const last = stored ?? (unseenIn(failed, name, id) === undefined ? undefined : known.looks[name])
+      // While a provider is unobservable, its last observation stays recorded.
+      const last = stored ?? (observationFailure(failed, name, id) === undefined ? undefined : known.looks[name])
       return last === undefined ? [] : [[name, last] as const]
     })
-    const before = { ...known, drift: known.drift.map((one) => withAnswer(one, answers)) }
-    const { drift, agreed } = compare(want, looks, before, { ...this.#rules, stuckMs: this.#stuckMs(id) }, nowMs, id)
-    const planned = drift.map((one) => {
-      const decision = this.#decide?.(id, one)
-      const difference = asAnswered(decision === 'agreed' ? { answer: 'repair', ...one } : one)
-      const leftAlone = typeof decision === 'object' ? decision.leave : reasonNotTo(difference, this.#policy)
+    const before = { ...known, drift: known.drift.map((difference) => withDecision(difference, decisions)) }
+    const { drift, agreed } = compare(
+      want,
+      observations,
+      before,
+      { ...this.#rules, stuckMs: this.#stuckMs(id) },
+      nowMs,
+      id,
+    )
+    const planned = drift.map((raw) => {
+      const decision = this.#decide?.(id, raw)
+      const difference = applyAnswer(decision === 'agreed' ? { answer: 'repair', ...raw } : raw)
+      const leftAlone = typeof decision === 'object' ? decision.leave : repairSkipReason(difference, this.#policy)
       return leftAlone === undefined ? difference : { ...difference, leftAlone }
     })
-    return { links: known.links, agreed, drift: planned, looks: Object.fromEntries(shown) }
+    return { links: known.links, agreed, drift: planned, looks: Object.fromEntries(observed) }
   }
 
   /**
-   * Looks at the thing again. Returns what it finds, unless the difference is gone, is another one, or may not be mended. So a task that
-   * somebody else has added mends nothing that a sweep would leave alone, and in no other way.
+   * Observes the resource again and returns the difference, unless it is gone, has changed, or must not be repaired. A
+   * repair task added by any other client therefore repairs nothing that a sweep would skip, and only in the way that a
+   * sweep would.
    */
-  async #present(id: string, difference: Difference, signal: AbortSignal): Promise<Present | undefined> {
-    const { things, failed } = await this.#things.look(id, signal)
-    const thing = things.get(id)
-    for (const system of restsOn(difference, this.#rules)) {
-      const why = unseenIn(failed, system, id)
-      if (why !== undefined) throw new Error(`${system}: ${why}`)
+  async #confirmDifference(
+    id: string,
+    difference: Difference,
+    signal: AbortSignal,
+  ): Promise<ConfirmedDifference | undefined> {
+    const { things, failed } = await this.#resources.look(id, signal)
+    const resource = things.get(id)
+    for (const system of evidenceSources(difference, this.#rules)) {
+      const failure = observationFailure(failed, system, id)
+      if (failure !== undefined) throw new Error(`${system}: ${failure}`)
     }
-    if (thing === undefined) return undefined
-    const { drift } = this.#compare(id, thing, failed, Date.now(), await this.#questions.answers([thing]))
-    const present = drift.find((one) => isSame(one, difference) && one.leftAlone === undefined)
-    return present && { present, found: thing.found.get(difference.system) ?? [], failed }
+    if (resource === undefined) return undefined
+    const { drift } = this.#compare(id, resource, failed, Date.now(), await this.#escalations.answers([resource]))
+    const present = drift.find(
+      (candidate) => isSameDifference(candidate, difference) && candidate.leftAlone === undefined,
+    )
+    return present && { present, found: resource.found.get(difference.system) ?? [], failed }
   }
 
-  async #mend({ id }: Repair, attempt: Attempt<Repair, unknown, Tx>): Promise<Repaired> {
-    const { present, found: [found, ...others] = [], failed = {} } = this.#looked.get(attempt) ?? {}
+  async #runRepair({ id }: Repair, attempt: Attempt<Repair, unknown, Tx>): Promise<RepairResult> {
+    const { present, found: [found, ...others] = [], failed = {} } = this.#confirmed.get(attempt) ?? {}
     const { would, system: name = '', to = {} } = present ?? {}
-    const system = this.#systems[name]
-    if (present === undefined || system === undefined || would === undefined) return { did: 'nothing' }
-    const isAgreed = attempt.taken.isApproved === true || present.answer !== undefined
-    const earlier = isAgreed ? [] : (await this.#repairsOf(id, present, attempt.id)).earlier
-    if ((await this.#repeats(id, present, earlier, Date.now())) === limits.repeatedRepairs) {
-      // Another program has added the repair without counting earlier repairs.
+    const adapter = this.#adapters[name]
+    if (present === undefined || adapter === undefined || would === undefined) return { did: 'nothing' }
+    const isApproved = attempt.taken.isApproved === true || present.answer !== undefined
+    const earlier = isApproved ? [] : (await this.#repairsOf(id, present, attempt.id)).earlier
+    if ((await this.#countRepeats(id, present, earlier, Date.now())) === limits.repeatedRepairs) {
+      // Another client added this repair without counting the earlier ones, so require approval now.
       return endWith(attempt, { laterMs: 0, settings: { approve: true } })
     }
     if (this.#verify !== undefined && !(await this.#verify(id, present, attempt.signal))) {
       return endWith(attempt, { isUnknown: true, error: 'the second look does not agree' })
     }
     const proof = {
-      looked: Object.keys(this.#systems).filter((one) => unseenIn(failed, one, id) === undefined),
+      looked: Object.keys(this.#adapters).filter((provider) => observationFailure(failed, provider, id) === undefined),
       doubts: [
-        ...Object.keys(failed).map((one) => `${one} could not be asked`),
+        ...Object.keys(failed).map((provider) => `${provider} could not be asked`),
         ...(this.#verify === undefined ? ['no second, independent look was made'] : []),
       ],
     }
     if (would === 'create') {
-      const made = await system.create?.(id, to, attempt)
-      if (made !== undefined)
-        await this.#things.write([[this.#things.seenKey(id), 'set', { links: { [name]: made.id } }]])
+      const created = await adapter.create?.(id, to, attempt)
+      if (created !== undefined)
+        await this.#resources.write([[this.#resources.seenKey(id), 'set', { links: { [name]: created.id } }]])
       return { did: would, at: Date.now(), after: to, ...proof }
     }
     if (found === undefined) return { did: 'nothing' }
-    if (would === 'update') await system.update?.(found, to, attempt)
-    else if (would === 'restart') await system.restart?.(found, attempt)
-    else if (would === 'quarantine') await system.quarantine?.(found, attempt)
+    if (would === 'update') await adapter.update?.(found, to, attempt)
+    else if (would === 'restart') await adapter.restart?.(found, attempt)
+    else if (would === 'quarantine') await adapter.quarantine?.(found, attempt)
     else if (would === 'remove') {
-      for (const one of toRemove([found, ...others], present.answer)) await system.remove?.(one, attempt)
+      for (const resource of toRemove([found, ...others], present.answer)) await adapter.remove?.(resource, attempt)
     }
     return { did: would, at: Date.now(), before: found, after: to, ...proof }
   }
 
-  /** Takes over what a system shows, or notes its name for the thing. */
-  async #mendRecord(id: string, difference: Difference): Promise<void> {
+  /**
+   * Performs a repair that changes only Skein's records: imports a provider's values, or records the provider's id for
+   * the resource.
+   */
+  async #repairRecord(id: string, difference: Difference): Promise<void> {
     const { would, system, thing = '', to = {}, why, answer } = difference
-    const link: RecordWrite = [this.#things.seenKey(id), 'set', { links: { [system]: thing } }]
-    const wish = (fields: Fields): RecordWrite => [this.#things.wantKey(id), 'set', wantFields(fields)]
+    const link: RecordWrite = [this.#resources.seenKey(id), 'set', { links: { [system]: thing } }]
+    const setDesired = (fields: Fields): RecordWrite => [this.#resources.wantKey(id), 'set', wantFields(fields)]
     if (would === 'link') {
-      await this.#things.write([link], why)
-      // Until the next look, the difference is still on record.
+      await this.#resources.write([link], why)
+      // The difference stays recorded until the next observation.
       return this.#noteChange(id, `link-${digestOf(thing)}`)
     }
-    if (would === 'remove') return this.#things.write([[this.#things.wantKey(id), 'delete']], why)
-    if (system === wanted && answer?.startsWith(followPrefix) !== true) return this.#things.write([wish(to)], why)
-    const { want, known } = (await this.#things.records(id)).get(id) ?? { want: undefined, known: nothingKnown }
+    if (would === 'remove') return this.#resources.write([[this.#resources.wantKey(id), 'delete']], why)
+    if (system === desiredSource && answer?.startsWith(followPrefix) !== true)
+      return this.#resources.write([setDesired(to)], why)
+    const { want, known } = (await this.#resources.records(id)).get(id) ?? {
+      want: undefined,
+      known: emptyRecordedState,
+    }
     const reason = `${why}; the answer was ${answer}`
     if (answer === 'adopt') {
-      const [found] = known.looks[system]?.filter((one) => one.id === thing) ?? []
-      return this.#things.write([link, ...(want === undefined ? [wish(found?.fields ?? {})] : [])], reason)
+      const [found] = known.looks[system]?.filter((resource) => resource.id === thing) ?? []
+      return this.#resources.write([link, ...(want === undefined ? [setDesired(found?.fields ?? {})] : [])], reason)
     }
-    const { values, agreed } = followed(want, known, answer?.slice(followPrefix.length) ?? '', this.#rules.authority)
-    const seen: RecordWrite = [this.#things.seenKey(id), 'set', { agreed: [agreed] }]
-    await this.#things.write([seen, ...(want === undefined ? [] : [wish(values)])], reason)
+    const { values, agreed } = resolveDisputes(
+      want,
+      known,
+      answer?.slice(followPrefix.length) ?? '',
+      this.#rules.authority,
+    )
+    const baselineWrite: RecordWrite = [this.#resources.seenKey(id), 'set', { agreed: [agreed] }]
+    await this.#resources.write([baselineWrite, ...(want === undefined ? [] : [setDesired(values)])], reason)
   }
 }
 
-/** A result would be recorded after this outcome, as that of a call which came back late. */
+/**
+ * Ends the attempt and throws. Returning instead would record a result after this outcome, as for a call that returned
+ * late.
+ */
 async function endWith(attempt: Attempt<Repair, unknown, unknown>, outcome: Outcome): Promise<never> {
   await attempt.end(outcome)
   throw new Error('the attempt has ended')
 }
 
-/** The duplicates that the answer does not keep. */
-function toRemove(found: readonly Found[], answer: string | undefined): readonly Found[] {
-  if (answer !== 'keep-newest' && answer !== 'keep-oldest') return found.slice(0, 1)
-  const byAge = found.toSorted((a, b) => (a.bornMs ?? 0) - (b.bornMs ?? 0))
-  return answer === 'keep-newest' ? byAge.slice(0, -1) : byAge.slice(1)
+/** Returns the resources to remove: the duplicates that the decision does not keep. */
+function toRemove(resources: readonly Found[], decision: string | undefined): readonly Found[] {
+  if (decision !== 'keep-newest' && decision !== 'keep-oldest') return resources.slice(0, 1)
+  const byAge = resources.toSorted((a, b) => (a.bornMs ?? 0) - (b.bornMs ?? 0))
+  return decision === 'keep-newest' ? byAge.slice(0, -1) : byAge.slice(1)
 }

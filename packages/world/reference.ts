@@ -1,8 +1,17 @@
-/** The value that counts for each field: that of its authority, or else that of the only side that has moved. */
+/**
+ * Determines the authoritative value of each field: that of its authority, or else that of the only side that has
+ * changed it since the baseline.
+ */
 import type { Value, Fields } from '../../src/base/value.ts'
-import { isEqual, wanted, type Known, type Look, type Rules } from '../../src/tasks/drift/difference.ts'
+import {
+  isEqual,
+  desiredSource,
+  type RecordedState,
+  type Observation,
+  type DriftRules,
+} from '../../src/tasks/drift/difference.ts'
 
-/** A field as one side has it. */
+/** The value of a field on one side. */
 interface Side {
   readonly system: string
   readonly value: Value
@@ -10,77 +19,82 @@ interface Side {
 
 export interface Reference {
   readonly values: Fields
-  /** Fields without an authority that several sides have changed differently. */
+  /** Fields without an authority that several sides have changed to different values. */
   readonly disputes: readonly { readonly field: string; readonly sides: readonly Side[] }[]
-  /** The side that the value is from. */
+  /** Returns the side that supplied a field's value. */
   readonly sourceOf: (field: string) => string
   readonly confidenceOf: (field: string) => number
 }
 
 export function referenceOf(
-  want: Fields | undefined,
-  looks: Readonly<Record<string, Look>>,
-  agreed: Fields,
-  authority: Rules['authority'],
+  desired: Fields | undefined,
+  observations: Readonly<Record<string, Observation>>,
+  baseline: Fields,
+  authority: DriftRules['authority'],
 ): Reference {
   const values: Record<string, Value> = {}
   const sources = new Map<string, string>()
   const disputes: { field: string; sides: readonly Side[] }[] = []
-  for (const [field, sides] of sidesOf(want, looks)) {
-    const master = authority(field)
-    const moved = sides.filter(({ value }) => !isEqual(value, agreed[field]))
-    const distinct = moved.filter(({ value }, at) => moved.findIndex((one) => isEqual(one.value, value)) === at)
+  for (const [field, sides] of sidesOf(desired, observations)) {
+    const fieldAuthority = authority(field)
+    const changed = sides.filter(({ value }) => !isEqual(value, baseline[field]))
+    const distinct = changed.filter(({ value }, at) => changed.findIndex((other) => isEqual(other.value, value)) === at)
     const merged = distinct.length > 1 ? undefined : (distinct[0] ?? sides[0])
-    const counts = master === undefined ? merged : sides.find(({ system }) => system === master)
-    if (counts !== undefined) {
-      values[field] = counts.value
-      sources.set(field, counts.system)
-    } else if (master === undefined) disputes.push({ field, sides: distinct })
+    const winner = fieldAuthority === undefined ? merged : sides.find(({ system }) => system === fieldAuthority)
+    if (winner !== undefined) {
+      values[field] = winner.value
+      sources.set(field, winner.system)
+    } else if (fieldAuthority === undefined) disputes.push({ field, sides: distinct })
   }
   return {
     values,
     disputes,
-    sourceOf: (field) => sources.get(field) ?? wanted,
+    sourceOf: (field) => sources.get(field) ?? desiredSource,
     confidenceOf: (field) => (authority(field) === undefined ? 0.6 : 1),
   }
 }
 
-/** The wanted and the agreed fields that make the others follow this side where several disagree. */
-export function followed(
-  want: Fields | undefined,
-  { agreed, looks: seen }: Pick<Known, 'agreed' | 'looks'>,
+/**
+ * Resolves disputes in favour of `side`. Returns the desired values and the baseline that make the other sides follow
+ * it.
+ */
+export function resolveDisputes(
+  desired: Fields | undefined,
+  { agreed, looks: recorded }: Pick<RecordedState, 'agreed' | 'looks'>,
   side: string,
-  authority: Rules['authority'],
+  authority: DriftRules['authority'],
 ): { readonly values: Fields; readonly agreed: Fields } {
-  const looks = Object.fromEntries(Object.entries(seen).map(([name, found]) => [name, { found, isComplete: true }]))
+  const observations = Object.fromEntries(
+    Object.entries(recorded).map(([name, found]) => [name, { found, isComplete: true }]),
+  )
   const values: Record<string, Value> = {}
-  const before: Record<string, Value> = { ...agreed }
-  for (const { field, sides } of referenceOf(want, looks, agreed, authority).disputes) {
-    const right = side === wanted ? want?.[field] : looks[side]?.found[0]?.fields[field]
-    const others = sides.filter(({ value }) => !isEqual(value, right))
-    // The record itself is written now.
-    const wrong = others.find(({ system }) => system !== wanted) ?? others[0]
-    if (right === undefined || wrong === undefined) continue
-    values[field] = right
-    // So the other side counts as the one that has not moved.
-    before[field] = wrong.value
+  const baseline: Record<string, Value> = { ...agreed }
+  for (const { field, sides } of referenceOf(desired, observations, agreed, authority).disputes) {
+    const winningValue = side === desiredSource ? desired?.[field] : observations[side]?.found[0]?.fields[field]
+    const others = sides.filter(({ value }) => !isEqual(value, winningValue))
+    // Prefer a provider, because the desired-state record is overwritten now.
+    const loser = others.find(({ system }) => system !== desiredSource) ?? others[0]
+    if (winningValue === undefined || loser === undefined) continue
+    values[field] = winningValue
+    // This makes the losing side count as unchanged.
+    baseline[field] = loser.value
   }
-  return { values, agreed: before }
+  return { values, agreed: baseline }
 }
 
 function sidesOf(
-  want: Fields | undefined,
-  looks: Readonly<Record<string, Look>>,
+  desired: Fields | undefined,
+  observations: Readonly<Record<string, Observation>>,
 ): ReadonlyMap<string, readonly Side[]> {
-  const all = new Map<string, Side[]>()
-  const shown: [system: string, fields: Fields | undefined][] = [[wanted, want]]
-  for (const [system, { found }] of Object.entries(looks)) shown.push([system, found[0]?.fields])
-  for (const [system, fields = {}] of shown) {
+  const sidesByField = new Map<string, Side[]>()
+  const sources: [system: string, fields: Fields | undefined][] = [[desiredSource, desired]]
+  for (const [system, { found }] of Object.entries(observations)) sources.push([system, found[0]?.fields])
+  for (const [system, fields = {}] of sources) {
     for (const [field, value] of Object.entries(fields)) {
-      const sides = all.get(field)
-      if (sides === undefined) all.set(field, [{ system, value }])
+      const sides = sidesByField.get(field)
+      if (sides === undefined) sidesByField.set(field, [{ system, value }])
       else sides.push({ system, value })
     }
   }
-  return all
+  return sidesByField
 }

@@ -1,7 +1,7 @@
 /** Reports about things outside, over HTTP. */
 import type { Fields } from '../../src/base/value.ts'
 import { expect, test } from 'vitest'
-import { knownFields } from '../../src/tasks/drift/known.ts'
+import { encodeRecordedState } from '../../src/tasks/drift/known.ts'
 import type { Difference } from '../../src/tasks/drift/difference.ts'
 import { openNode } from '../../src/node/open/open.ts'
 import type { SpaceHandle } from '../../src/node/api/space-handle.ts'
@@ -20,7 +20,7 @@ const difference: Difference = {
 }
 
 function put(space: SpaceHandle, key: string, drift: readonly Difference[], agreed: Fields = {}): void {
-  space.record(`seen/${key}`).set(knownFields({ links: {}, agreed, drift, looks: {} }))
+  space.record(`seen/${key}`).set(encodeRecordedState({ links: {}, agreed, drift, looks: {} }))
 }
 
 interface Body {
@@ -145,9 +145,14 @@ test('a thing is shown with its values on all sides, what holds it up, and what 
   }
   const found = { id: 'agent-7', of: 'a-7', fields: { image: '1.3', host: 'h-1' } }
   space.record('want/agent/a-7').set({ image: '1.4' })
-  space
-    .record('seen/agent/a-7')
-    .set(knownFields({ links: { tmux: 'agent-7' }, agreed: { host: 'h-1' }, drift: [stuck], looks: { tmux: [found] } }))
+  space.record('seen/agent/a-7').set(
+    encodeRecordedState({
+      links: { tmux: 'agent-7' },
+      agreed: { host: 'h-1' },
+      drift: [stuck],
+      looks: { tmux: [found] },
+    }),
+  )
   put(space, 'host/h-1', [{ ...difference, why: 'the disk is full' }])
   space.record('seen/agent').set({ sweep: [{ at: 5, looked: 1, failed: {}, drift: { stuck: 1 } }] })
   const inTenMinutes = Date.now() + 600_000

@@ -1,35 +1,38 @@
-/** Reads off the record how things outside differ from what is wanted, and what is done about it. */
+/**
+ * Builds drift reports from the recorded state: how external resources differ from their desired state, and what is
+ * being done about it.
+ */
 import type { Fields } from '../../src/base/value.ts'
 import { utf8Length } from '../../src/base/bytes.ts'
 import { SkeinError } from '../../src/base/errors.ts'
 import { limits } from '../../src/base/limits.ts'
-import { last } from '../../src/service/prefixes.ts'
+import { maxKeySuffix } from '../../src/service/prefixes.ts'
 import { PageItems } from '../../src/base/page-items.ts'
 import { timeToMs } from '../../src/crdt/clock.ts'
 import { pathOf } from '../../src/crdt/merge-cell.ts'
 import { record } from '../../src/crdt/types/record.ts'
-import { nothingKnown, type Difference, type Known } from '../../src/tasks/drift/difference.ts'
+import { emptyRecordedState, type Difference, type RecordedState } from '../../src/tasks/drift/difference.ts'
 import {
   fieldsIn,
-  isUnseen,
+  hasUnobservedChange,
   knownIn,
   seenPrefix,
   sweepIn,
-  tasksName,
+  reconcilerTaskPrefix,
   wantIn,
   wantPrefix,
 } from '../../src/tasks/drift/known.ts'
-import { repairIn } from '../../src/tasks/drift/repair.ts'
-import { standingOf } from './conditions.ts'
+import { parseRepair } from '../../src/tasks/drift/repair.ts'
+import { resourceStatus } from './conditions.ts'
 import type { StoredEntry } from '../../src/replica/entry.ts'
 import { entryOfTask, keyOfTask } from '../../src/tasks/task.ts'
 import type { TaskView } from '../../src/tasks/view.ts'
 import type { SpaceHandle } from '../../src/node/api/space-handle.ts'
-import { may, must, type Caller } from '../../src/service/access-rights.ts'
+import { hasPermission, requirePermission, type Caller } from '../../src/service/access-rights.ts'
 import { pauseOf } from '../../src/node/tasks/pause.ts'
-import { cursorOf, positionIn } from '../../src/base/json.ts'
+import { encodeCursor, decodeCursor } from '../../src/base/json.ts'
 import type { Paging, Service } from '../../src/service/service.ts'
-import type { driftAnswer, kindReport, openTask, thingReport } from './operations.ts'
+import type { driftResponse, kindReport, openTask, resourceReport } from './operations.ts'
 import type { ValueOf } from '../../src/base/schema.ts'
 
 interface DriftQuery extends Paging {
@@ -40,23 +43,28 @@ interface DriftQuery extends Paging {
 
 export type OpenTask = ValueOf<typeof openTask>
 
-export type ThingReport = ValueOf<typeof thingReport>
+export type ResourceReport = ValueOf<typeof resourceReport>
 export type KindReport = ValueOf<typeof kindReport>
-export type DriftAnswer = ValueOf<typeof driftAnswer>
+export type DriftResponse = ValueOf<typeof driftResponse>
 
-/** A guess: far more kinds and causes than anybody reads about. */
-const mostKinds = 100
-const mostCauses = 50
-/** Values of a thing that may be ids of others. */
-const mostNames = 50
-const repairsRead = 1_000
+/** Untuned: far more kinds and causes than an operator would read. */
+const maxKinds = 100
+const maxCauses = 50
+/** Maximum number of a resource's values that are tried as ids of other resources. */
+const maxReferences = 50
+const maxRepairsRead = 1_000
 const driftPath = pathOf(['drift'])
-/** Kinds of things that are agents, such as `agent` or `agents on host-1`. */
-export const agentKinds: string = `${seenPrefix}agent`
+/** Key prefix of the kinds whose resources are agents, such as `agent` or `agents on host-1`. */
+export const agentKindsPrefix: string = `${seenPrefix}agent`
 
-export async function driftIn(service: Service, caller: Caller, name: string, query: DriftQuery): Promise<DriftAnswer> {
+export async function listDrift(
+  service: Service,
+  caller: Caller,
+  name: string,
+  query: DriftQuery,
+): Promise<DriftResponse> {
   const { kind, id } = query
-  must(caller, 'read', name, kind === undefined ? seenPrefix : `${seenPrefix}${kind}/`)
+  requirePermission(caller, 'read', name, kind === undefined ? seenPrefix : `${seenPrefix}${kind}/`)
   const report = new DriftReport(service.known(name), caller, () => service.node.tasks.names(name))
   return id === undefined ? report.page(query) : report.about(id, kind === undefined ? await report.kinds() : [kind])
 }
@@ -64,7 +72,7 @@ export async function driftIn(service: Service, caller: Caller, name: string, qu
 export class DriftReport {
   readonly #space: SpaceHandle
   readonly #caller: Caller
-  /** The names of the open tasks, once the tasks have been read. */
+  /** Returns the names of the open tasks, once the tasks have been loaded. */
   readonly #taskNames: () => Iterable<string>
   readonly #kinds = new Map<string, Promise<KindReport>>()
 
@@ -74,45 +82,45 @@ export class DriftReport {
     this.#taskNames = taskNames
   }
 
-  async page({ kind, all = false, limit = limits.pageItems / 10, cursor }: DriftQuery): Promise<DriftAnswer> {
+  async page({ kind, all = false, limit = limits.pageItems / 10, cursor }: DriftQuery): Promise<DriftResponse> {
     const { name } = this.#space
     const prefix = kind === undefined ? seenPrefix : `${seenPrefix}${kind}/`
     const listing = ['f1', name, prefix]
-    let [after] = cursor === undefined ? [''] : (positionIn(cursor, listing, 'string') as [string])
-    const page = new PageItems<ThingReport>(limit)
-    let isCut = false
-    const read = (entry: StoredEntry) => ({ key: entry.key, known: knownOf(entry) })
+    let [after] = cursor === undefined ? [''] : (decodeCursor(cursor, listing, 'string') as [string])
+    const page = new PageItems<ResourceReport>(limit)
+    let isTruncated = false
+    const read = (entry: StoredEntry) => ({ key: entry.key, known: readRecordedState(entry) })
     for await (const { key, known } of this.#space.scan(prefix, after, read, this.#caller.id)) {
-      isCut = page.isFull
-      if (isCut) break
+      isTruncated = page.isFull
+      if (isTruncated) break
       page.scan()
       after = key
-      const [kind, id] = thingOfKey(key)
+      const [kind, id] = parseResourceKey(key)
       if (id === undefined || (known.drift.length === 0 && !all)) continue
       page.add(await this.thing(kind, id, known))
     }
     const kinds = kind === undefined ? await this.kinds() : [kind]
     return {
       things: page.items,
-      kinds: await Promise.all(kinds.map((one) => this.kind(one))),
-      ...(isCut && { cursor: cursorOf(listing, after) }),
+      kinds: await Promise.all(kinds.map((kindName) => this.kind(kindName))),
+      ...(isTruncated && { cursor: encodeCursor(listing, after) }),
     }
   }
 
-  /** A thing in all kinds, and the things that it names and that differ as well, and so on. */
-  async about(id: string, kinds: readonly string[]): Promise<DriftAnswer> {
-    const things: ThingReport[] = []
+  /** Reports on a resource in all kinds and, transitively, on the drifted resources that it references. */
+  async about(id: string, kinds: readonly string[]): Promise<DriftResponse> {
+    const things: ResourceReport[] = []
     const ids = new Set([id])
-    for (const one of ids) {
+    for (const currentId of ids) {
       for (const kind of kinds) {
-        const isWanted = one === id && this.want(kind, id) !== undefined
-        const known = this.known(kind, one) ?? (isWanted ? nothingKnown : undefined)
-        if (known === undefined || things.length >= mostCauses) continue
-        const causes = possibleIds(known).filter(
-          (other) => other !== one && kinds.some((of) => (this.known(of, other)?.drift.length ?? 0) > 0),
+        const isDesired = currentId === id && this.want(kind, id) !== undefined
+        const recorded = this.known(kind, currentId) ?? (isDesired ? emptyRecordedState : undefined)
+        if (recorded === undefined || things.length >= maxCauses) continue
+        const causes = possibleIds(recorded).filter(
+          (other) => other !== currentId && kinds.some((of) => (this.known(of, other)?.drift.length ?? 0) > 0),
         )
-        if (known.drift.length > 0 || one === id) {
-          things.push({ ...(await this.thing(kind, one, known)), ...(causes.length > 0 && { causes }) })
+        if (recorded.drift.length > 0 || currentId === id) {
+          things.push({ ...(await this.thing(kind, currentId, recorded)), ...(causes.length > 0 && { causes }) })
           for (const cause of causes) ids.add(cause)
         }
       }
@@ -125,18 +133,18 @@ export class DriftReport {
     return { things, kinds: await Promise.all(concerned.map((kind) => this.kind(kind))), tasks }
   }
 
-  /** Jumps from one kind to the next, however many things each has. */
+  /** Lists the kinds with a skip scan, so the cost does not depend on the number of resources. */
   async kinds(): Promise<readonly string[]> {
     const kinds = new Set<string>()
     let after = ''
-    for (let steps = 0; steps < 2 * mostKinds; steps++) {
+    for (let steps = 0; steps < 2 * maxKinds; steps++) {
       const key = await this.#firstKey(after)
       if (key === undefined) break
-      const [kind, id] = thingOfKey(key)
+      const [kind, id] = parseResourceKey(key)
       kinds.add(kind)
-      after = id === undefined ? key : `${seenPrefix}${kind}/${last}`
+      after = id === undefined ? key : `${seenPrefix}${kind}/${maxKeySuffix}`
     }
-    return [...kinds].slice(0, mostKinds)
+    return [...kinds].slice(0, maxKinds)
   }
 
   async #firstKey(after: string): Promise<string | undefined> {
@@ -144,9 +152,9 @@ export class DriftReport {
     return undefined
   }
 
-  known(kind: string, id: string): Known | undefined {
+  known(kind: string, id: string): RecordedState | undefined {
     const key = `${seenPrefix}${kind}/${id}`
-    return isKey(key) && this.#space.has(key, 'record') ? knownOf(this.#space.entry(key)) : undefined
+    return isKey(key) && this.#space.has(key, 'record') ? readRecordedState(this.#space.entry(key)) : undefined
   }
 
   want(kind: string, id: string): Fields | undefined {
@@ -154,36 +162,39 @@ export class DriftReport {
     return isKey(key) && this.#space.has(key, 'record') ? wantIn(this.#space.record(key).get().value) : undefined
   }
 
-  async thing(kind: string, id: string, known: Known): Promise<ThingReport> {
-    const { drift } = known
+  async thing(kind: string, id: string, recorded: RecordedState): Promise<ResourceReport> {
+    const { drift } = recorded
     const { pause, tasks: name } = await this.kind(kind)
-    const { tasks } = await this.#space.tasks.list({ name: `${name}:repair/${id}`, limit: repairsRead })
+    const { tasks } = await this.#space.tasks.list({ name: `${name}:repair/${id}`, limit: maxRepairsRead })
     const repairs = tasks.filter((task) => {
-      const repair = repairIn(task.input)
+      const repair = parseRepair(task.input)
       if (repair?.id !== id || task.state === 'done') return false
       return task.state !== 'dropped' || drift.some(({ since }) => since === repair.difference.since)
     })
-    const questions = await this.#questionsAbout(drift)
+    const questions = await this.#openEscalations(drift)
     const open = repairs.filter(({ state }) => state !== 'dropped')
-    const asking = open.filter(({ state }) => state === 'asking').length
-    const standing = standingOf(drift, {
-      repairs: pause === undefined ? open.length - asking : 0,
-      questions: asking + questions.length,
-      isUnseen: isUnseen(this.want(kind, id), known),
+    const escalated = open.filter(({ state }) => state === 'asking').length
+    const status = resourceStatus(drift, {
+      repairs: pause === undefined ? open.length - escalated : 0,
+      questions: escalated + questions.length,
+      isUnseen: hasUnobservedChange(this.want(kind, id), recorded),
     })
     const sinceMs = this.#changedAt(kind, id, drift)
     return {
       kind,
       tasks: name,
       id,
-      ...standing,
+      ...status,
       ...(sinceMs > 0 && { sinceMs }),
       differences: drift,
-      repairs: this.#shown([...repairs, ...questions]),
+      repairs: this.#readable([...repairs, ...questions]),
     }
   }
 
-  /** The record of its differences was last written when the last one went away. */
+  /**
+   * Returns when the resource entered its current state. Without drift, that is the last write of its differences, when
+   * the last one resolved.
+   */
   #changedAt(kind: string, id: string, drift: readonly Difference[]): number {
     if (drift.length > 0) return Math.min(...drift.map(({ since }) => since))
     const key = `${seenPrefix}${kind}/${id}`
@@ -192,8 +203,8 @@ export class DriftReport {
     return siblings.reduce((latest, { time }) => Math.max(latest, timeToMs(time)), 0)
   }
 
-  /** The open questions to people. One may be about many things. */
-  async #questionsAbout(drift: readonly Difference[]): Promise<readonly TaskView[]> {
+  /** Returns the open escalations. One may cover many resources. */
+  async #openEscalations(drift: readonly Difference[]): Promise<readonly TaskView[]> {
     const ids = new Set(drift.flatMap(({ question, answer }) => (answer === undefined ? (question ?? []) : [])))
     const all = await Promise.all(
       Array.from(ids)
@@ -213,7 +224,7 @@ export class DriftReport {
     const key = seenPrefix + kind
     const { isOfSystem, ...sweep } =
       (this.#space.has(key, 'record') && sweepIn(this.#space.record(key).get().value)) || {}
-    const name = tasksName(kind, isOfSystem)
+    const name = reconcilerTaskPrefix(kind, isOfSystem)
     const repair = `${name}:repair`
     const pause = isKey(`pause/${repair}`) ? pauseOf(this.#space, repair) : undefined
     const failure = await this.#noteOf(`${name}:sweep/all`)
@@ -226,10 +237,10 @@ export class DriftReport {
     }
   }
 
-  /** What the last attempt at a task left for the next one, if it is a text that the caller may read. */
+  /** Returns the note of a task's last attempt, if it is a string that the caller may read. */
   async #noteOf(id: string): Promise<string | undefined> {
     const key = keyOfTask(id)
-    if (!isKey(key) || !may(this.#caller, 'read', this.#space.name, key)) return undefined
+    if (!isKey(key) || !hasPermission(this.#caller, 'read', this.#space.name, key)) return undefined
     const note = (await this.#space.tasks.get(id))?.attempts.at(-1)?.note
     return typeof note === 'string' ? note : undefined
   }
@@ -237,17 +248,17 @@ export class DriftReport {
   async tasksOf(id: string): Promise<readonly OpenTask[]> {
     const { tasks } = this.#space
     await tasks.list({ limit: 1 })
-    const ids = Array.from(this.#taskNames(), (name) => `${name}/${id}`).filter((one) => isKey(keyOfTask(one)))
-    const all = await Promise.all(ids.map((one) => tasks.get(one)))
-    const doubts = await tasks.list({ name: `doubt/${id}`, state: 'asking', limit: mostCauses })
-    all.push(...doubts.tasks.filter((one) => one.id.startsWith(`doubt/${id}/`)))
-    return this.#shown(all.flatMap((task) => (task === undefined || isOver(task) ? [] : [task])))
+    const ids = Array.from(this.#taskNames(), (name) => `${name}/${id}`).filter((taskId) => isKey(keyOfTask(taskId)))
+    const all = await Promise.all(ids.map((taskId) => tasks.get(taskId)))
+    const doubts = await tasks.list({ name: `doubt/${id}`, state: 'asking', limit: maxCauses })
+    all.push(...doubts.tasks.filter((task) => task.id.startsWith(`doubt/${id}/`)))
+    return this.#readable(all.flatMap((task) => (task === undefined || isOver(task) ? [] : [task])))
   }
 
-  /** The tasks that the caller may read. */
-  #shown(tasks: readonly TaskView[]): readonly OpenTask[] {
+  /** Summarizes the tasks that the caller may read. */
+  #readable(tasks: readonly TaskView[]): readonly OpenTask[] {
     return tasks
-      .filter((task) => may(this.#caller, 'read', this.#space.name, keyOfTask(task.id)))
+      .filter((task) => hasPermission(this.#caller, 'read', this.#space.name, keyOfTask(task.id)))
       .map(({ id, state, says, question, waitsUntil }) => ({
         id,
         state,
@@ -258,13 +269,13 @@ export class DriftReport {
   }
 }
 
-/** The kind and the id of a thing. The record of the kind itself has no id. */
-export function thingOfKey(key: string): readonly [kind: string, id: string | undefined] {
+/** Splits a key into the kind and id of a resource. The record of the kind itself has no id. */
+export function parseResourceKey(key: string): readonly [kind: string, id: string | undefined] {
   const at = key.indexOf('/', seenPrefix.length)
   return at === -1 ? [key.slice(seenPrefix.length), undefined] : [key.slice(seenPrefix.length, at), key.slice(at + 1)]
 }
 
-/** Records under other keys, and values in them, may be too long to be part of a key. */
+/** Checks the length of a derived key. Other records, and the values in them, may supply parts that are too long. */
 function isKey(key: string): boolean {
   return utf8Length(key) <= limits.keyBytes
 }
@@ -278,15 +289,15 @@ function isOver({ state }: TaskView): boolean {
   return state === 'done' || state === 'dropped'
 }
 
-export function knownOf(entry: StoredEntry): Known {
+export function readRecordedState(entry: StoredEntry): RecordedState {
   return knownIn(record.read(entry.cells(record.id)).value)
 }
 
-/** Texts in the fields of a thing that may be ids of other things. */
-export function possibleIds({ agreed, drift, looks }: Known): readonly string[] {
+/** Returns the strings in a resource's fields that may be ids of other resources. */
+export function possibleIds({ agreed, drift, looks }: RecordedState): readonly string[] {
   const fields = [agreed, ...drift.flatMap(({ to, from }) => [to, from])]
-  for (const found of Object.values(looks)) fields.push(...found.map((one) => one.fields))
-  const values = fields.flatMap((one) => Object.values(fieldsIn(one))).flat()
+  for (const found of Object.values(looks)) fields.push(...found.map((resource) => resource.fields))
+  const values = fields.flatMap((fieldSet) => Object.values(fieldsIn(fieldSet))).flat()
   const names = values.filter((value) => typeof value === 'string' && value !== '')
-  return [...new Set(names as readonly string[])].filter((name) => name.isWellFormed()).slice(0, mostNames)
+  return [...new Set(names as readonly string[])].filter((name) => name.isWellFormed()).slice(0, maxReferences)
 }

@@ -1,17 +1,20 @@
-/** The things of a kind: how they are wanted, what is on record about them, and how the systems show them now. */
+/**
+ * Reads and writes the resources of one kind: their desired state, their recorded state, and their current state at the
+ * providers.
+ */
 import { SkeinError } from '../../src/base/errors.ts'
 import { limits } from '../../src/base/limits.ts'
 import { valueText } from '../../src/base/readable.ts'
 import { utf8Length } from '../../src/base/bytes.ts'
 import { encodeValue } from '../../src/base/msgpack.ts'
 import type { Fields } from '../../src/base/value.ts'
-import { nothingKnown, wanted, type Found, type Known } from '../../src/tasks/drift/difference.ts'
+import { emptyRecordedState, desiredSource, type Found, type RecordedState } from '../../src/tasks/drift/difference.ts'
 import { knownIn, seenPrefix, wantIn, wantPrefix } from '../../src/tasks/drift/known.ts'
-import { errorText, unseenBy } from './effect.ts'
+import { errorText, listingFailures } from './effect.ts'
 import type { System } from './system.ts'
 import type { TaskWriter } from './task.ts'
 
-/** The entries of a space, as a program reads and writes them. */
+/** The entries of a space, as a worker reads and writes them. */
 export interface WorldEntries<Tx> {
   entries(prefix: string): AsyncIterable<{ readonly key: string; readonly value: unknown }>
   record(key: string): { get(): unknown }
@@ -19,105 +22,108 @@ export interface WorldEntries<Tx> {
     work: (tx: Tx) => void,
     settings?: { readonly agent?: string; readonly reason?: string },
   ): { readonly durable: Promise<void>; readonly version: string | Promise<string> }
-  watch(options: { readonly prefix: string; readonly signal: AbortSignal }): AsyncIterable<WorldEvent>
+  watch(options: { readonly prefix: string; readonly signal: AbortSignal }): AsyncIterable<EntryEvent>
 }
 
-type WorldEvent =
+type EntryEvent =
   | { readonly kind: 'change'; readonly key: string; readonly dot: { readonly origin: string; readonly seq: number } }
   | { readonly kind: 'gap' }
 
-export interface Thing {
+export interface ResourceState {
   readonly want: Fields | undefined
-  readonly known: Known
+  readonly known: RecordedState
   readonly found: Map<string, Found[]>
 }
 
 export type RecordWrite = readonly [key: string, operation: 'set' | 'delete', fields?: Fields]
 
-/** Records that are written in one transaction. */
-const writtenAtOnce = 200
-/** Bytes of an id. The keys of its records and tasks have room for the rest. */
-const idBytes = 256
-/** Encoded bytes of one thing. A guess: fields say in which state a thing is, and do not hold its content. */
-const foundBytes = 16_384
-const reasonLength = 300
+/** Maximum records per transaction. */
+const writeBatchSize = 200
+/** Maximum length of an id, which leaves room for the rest of the keys of its records and tasks. */
+const maxIdBytes = 256
+/** Maximum encoded size of one resource. Untuned: fields describe a resource's state, not its content. */
+const maxResourceBytes = 16_384
+const maxReasonLength = 300
 
-export class Things<Tx extends TaskWriter> {
+export class ResourceStore<Tx extends TaskWriter> {
   readonly #kind: string
   readonly #space: WorldEntries<Tx>
-  readonly #systems: Readonly<Record<string, System>>
-  #isNamed = true
+  readonly #adapters: Readonly<Record<string, System>>
+  #mayNameAgent = true
 
-  constructor(kind: string, space: WorldEntries<Tx>, systems: Readonly<Record<string, System>>) {
+  constructor(kind: string, space: WorldEntries<Tx>, adapters: Readonly<Record<string, System>>) {
     this.#kind = kind
     this.#space = space
-    this.#systems = systems
+    this.#adapters = adapters
   }
 
   async look(
     only: string | undefined,
     signal: AbortSignal,
-  ): Promise<{ readonly things: ReadonlyMap<string, Thing>; readonly failed: Record<string, string> }> {
+  ): Promise<{ readonly things: ReadonlyMap<string, ResourceState>; readonly failed: Record<string, string> }> {
     const things = await this.records(only)
-    /** The ids of things, by system and the system's name for the thing. */
-    const links = new Map<string, string>()
+    /** Resource ids, keyed by provider and the provider's id for the resource. */
+    const idsByExternalId = new Map<string, string>()
     for (const [id, { known }] of things) {
-      for (const [system, name] of Object.entries(known.links)) links.set(`${system} ${name}`, id)
+      for (const [system, name] of Object.entries(known.links)) idsByExternalId.set(`${system} ${name}`, id)
     }
-    /** The same by the value of the field that tells things apart there. */
-    const wishes = new Map<string, string>()
-    for (const [system, { match = '' }] of Object.entries(this.#systems))
-      for (const [id, { want }] of things) if (want?.[match]) wishes.set(`${system} ${valueText(want[match])}`, id)
+    /** Resource ids, keyed by provider and the desired value of its `match` field. */
+    const idsByMatch = new Map<string, string>()
+    for (const [system, { match = '' }] of Object.entries(this.#adapters))
+      for (const [id, { want }] of things) if (want?.[match]) idsByMatch.set(`${system} ${valueText(want[match])}`, id)
     const failed: Record<string, string> = {}
-    const place = (system: string, given: Found): void => {
-      const { of, ...untagged } = given
-      // Nothing that is wanted can have a tag that is no id.
-      const found: Found = of === undefined || isId(of) ? given : untagged
-      const linked = links.get(`${system} ${found.id}`)
-      // A changed tag does not take anything away from a wanted thing. A person is asked.
-      const isKept = linked !== undefined && things.get(linked)?.want !== undefined
-      const field = found.of === undefined ? this.#systems[system]?.match : undefined
-      const alike = field === undefined || isKept ? linked : wishes.get(`${system} ${valueText(found.fields[field])}`)
-      if (field !== undefined && alike === undefined) return
-      const id = (isKept ? linked : found.of) ?? alike ?? `${system}:${found.id}`
+    const assign = (system: string, listed: Found): void => {
+      const { of, ...untagged } = listed
+      // A tag that is not a valid id cannot refer to any desired resource, so ignore it.
+      const resource: Found = of === undefined || isId(of) ? listed : untagged
+      const linked = idsByExternalId.get(`${system} ${resource.id}`)
+      // A changed tag does not detach a resource from its desired state. It is escalated instead.
+      const isBound = linked !== undefined && things.get(linked)?.want !== undefined
+      const field = resource.of === undefined ? this.#adapters[system]?.match : undefined
+      const matchedId =
+        field === undefined || isBound ? linked : idsByMatch.get(`${system} ${valueText(resource.fields[field])}`)
+      if (field !== undefined && matchedId === undefined) return
+      const id = (isBound ? linked : resource.of) ?? matchedId ?? `${system}:${resource.id}`
       if (only !== undefined && id !== only) return
-      const { activity: _, ...stored } = found
-      if (!isId(id) || encodeValue(stored).length > foundBytes) {
+      const { activity: _, ...stored } = resource
+      if (!isId(id) || encodeValue(stored).length > maxResourceBytes) {
         throw new SkeinError('too_large', `there is a thing whose name or fields are too long: ${id.slice(0, 100)}`)
       }
-      const thing = things.get(id) ?? { want: undefined, known: nothingKnown, found: new Map<string, Found[]>() }
-      things.set(id, thing)
-      // A page may repeat the end of the one before it.
-      const all = [...(thing.found.get(system) ?? []).filter((one) => one.id !== found.id), found]
-      // One that only looks alike does not matter beside the right one.
-      const own = all.filter((one) => one.of !== undefined || links.get(`${system} ${one.id}`) === id)
-      thing.found.set(system, own.length > 0 && this.#systems[system]?.match !== undefined ? own : all)
+      const state = things.get(id) ?? { want: undefined, known: emptyRecordedState, found: new Map<string, Found[]>() }
+      things.set(id, state)
+      // A page may repeat the end of the previous page.
+      const resources = [...(state.found.get(system) ?? []).filter((other) => other.id !== resource.id), resource]
+      // A resource that merely matches is ignored if the right one is present.
+      const owned = resources.filter(
+        (candidate) => candidate.of !== undefined || idsByExternalId.get(`${system} ${candidate.id}`) === id,
+      )
+      state.found.set(system, owned.length > 0 && this.#adapters[system]?.match !== undefined ? owned : resources)
     }
-    const known = only === undefined ? undefined : things.get(only)?.known.links
+    const externalIds = only === undefined ? undefined : things.get(only)?.known.links
     await Promise.all(
-      Object.entries(this.#systems).map(async ([name, system]) => {
-        const id = known?.[name]
+      Object.entries(this.#adapters).map(async ([name, adapter]) => {
+        const id = externalIds?.[name]
         const options = only === undefined ? {} : { only: { of: only, ...(id !== undefined && { id }) } }
         try {
-          for await (const found of system.list({ signal, ...options })) {
+          for await (const resource of adapter.list({ signal, ...options })) {
             try {
-              place(name, found)
+              assign(name, resource)
             } catch (error) {
               failed[name] = reasonOf(error)
             }
           }
         } catch (error) {
-          for (const [place, why] of unseenBy(name, error)) failed[place] = reasonOf(why)
+          for (const [scope, cause] of listingFailures(name, error)) failed[scope] = reasonOf(cause)
         }
       }),
     )
     return { things, failed }
   }
 
-  async records(only: string | undefined): Promise<Map<string, Thing>> {
-    const things = new Map<string, Thing>()
-    const fill = (id: string, part: Partial<Thing>): void => {
-      const before = things.get(id) ?? { want: undefined, known: nothingKnown, found: new Map<string, Found[]>() }
+  async records(only: string | undefined): Promise<Map<string, ResourceState>> {
+    const things = new Map<string, ResourceState>()
+    const fill = (id: string, part: Partial<ResourceState>): void => {
+      const before = things.get(id) ?? { want: undefined, known: emptyRecordedState, found: new Map<string, Found[]>() }
       things.set(id, { ...before, ...part })
     }
     for (const [prefix, read] of [
@@ -134,36 +140,39 @@ export class Things<Tx extends TaskWriter> {
     return things
   }
 
-  /** One record that cannot be stored, for instance because it is too large, does not stop the others. Fails if the one about all things cannot be. */
+  /**
+   * Writes records in batches. A record that cannot be stored, for example because it is too large, does not block the
+   * others. Throws only if the record of the kind itself cannot be stored.
+   */
   async writeAll(writes: readonly RecordWrite[], failed: Record<string, string>): Promise<void> {
-    for (let from = 0; from < writes.length; from += writtenAtOnce) {
-      const some = writes.slice(from, from + writtenAtOnce)
+    for (let from = 0; from < writes.length; from += writeBatchSize) {
+      const batch = writes.slice(from, from + writeBatchSize)
       try {
-        await this.write(some)
+        await this.write(batch)
       } catch {
-        for (const one of some) {
-          await this.write([one]).catch((error: unknown) => {
-            if (one[0] === seenPrefix + this.#kind) throw error
-            failed[wanted] = reasonOf(error)
+        for (const write of batch) {
+          await this.write([write]).catch((error: unknown) => {
+            if (write[0] === seenPrefix + this.#kind) throw error
+            failed[desiredSource] = reasonOf(error)
           })
         }
       }
     }
   }
 
-  /** The history of the records names the reconciler, and the reason. */
-  async write(writes: readonly RecordWrite[], why?: string): Promise<void> {
-    const reason = why === undefined ? {} : { reason: reasonOf(why) }
+  /** Writes records in one transaction, attributed in their history to the reconciler, with the reason. */
+  async write(writes: readonly RecordWrite[], explanation?: string): Promise<void> {
+    const reason = explanation === undefined ? {} : { reason: reasonOf(explanation) }
     const transact = (settings: object): Promise<void> =>
-      this.#space.transact((tx) => writes.forEach((one) => runWrite(tx, one)), settings).durable
+      this.#space.transact((tx) => writes.forEach((write) => runWrite(tx, write)), settings).durable
     const agent = `reconciler:${this.#kind}`
-    if (!this.#isNamed || utf8Length(agent) > limits.agentBytes) return transact(reason)
+    if (!this.#mayNameAgent || utf8Length(agent) > limits.agentBytes) return transact(reason)
     try {
       await transact({ agent, ...reason })
     } catch (error) {
       if (!(error instanceof SkeinError && error.code === 'forbidden')) throw error
-      // The token of this program writes under one name only.
-      this.#isNamed = false
+      // This worker's token may write under only one agent name.
+      this.#mayNameAgent = false
       await transact(reason)
     }
   }
@@ -182,11 +191,11 @@ export function runWrite(tx: TaskWriter, [key, operation, fields]: RecordWrite):
   else tx.run(key, 'record', operation, { fields })
 }
 
-/** Whether records and tasks can have this in their keys. */
+/** Reports whether an id is usable in the keys of records and tasks. */
 function isId(id: string): boolean {
-  return id !== '' && id.isWellFormed() && utf8Length(id) <= idBytes
+  return id !== '' && id.isWellFormed() && utf8Length(id) <= maxIdBytes
 }
 
 export function reasonOf(error: unknown): string {
-  return errorText(error).slice(0, reasonLength).toWellFormed()
+  return errorText(error).slice(0, maxReasonLength).toWellFormed()
 }

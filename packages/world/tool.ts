@@ -1,15 +1,15 @@
-/** Makes the tool of an agent act once, whatever framework calls it. */
+/** Makes an agent's tool take effect only once, whichever framework calls it. */
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { SkeinError } from '../../src/base/errors.ts'
 import type { EffectOptions, TaskWriter } from './task.ts'
 import { openWorld, type WorldSpace } from './world.ts'
 
-/** Frameworks pass more than the arguments to a tool, each something else. The function gets it too. */
+/** Frameworks pass a tool additional, framework-specific arguments, which are forwarded to the function. */
 type Run<Input, Context extends unknown[], Result> = (input: Input, ...context: Context) => Result | Promise<Result>
 
 const keys = new AsyncLocalStorage<string>()
 
-/** Inside an effect: the key under which its provider acts once. */
+/** Returns the idempotency key of the current effect, to pass to its provider. Throws outside an effect. */
 export function idempotencyKey(): string {
   const key = keys.getStore()
   if (key !== undefined) return key
@@ -17,8 +17,8 @@ export function idempotencyKey(): string {
 }
 
 /**
- * Returns the function of a tool that acts once for each `key` of its arguments. If its agent dies, and another one calls the tool again, that one gets
- * the stored result. The arguments of the first call count.
+ * Wraps a tool function so that it takes effect once per `key` of its arguments. If the agent dies and another calls
+ * the tool again, that agent receives the stored result. The arguments of the first call apply.
  */
 export function effect<Input, Result, Context extends unknown[], Tx extends TaskWriter>(
   space: WorldSpace<Tx>,

@@ -1,29 +1,29 @@
 /**
- * Work that gets done although workers die. A task is defined once, with types; it can then be added, awaited and worked on from every
- * program that shares the space, whether it embeds a node or is a client of one.
+ * The task worker: durable work that completes even if workers die. A task is defined once, with types. Any process
+ * that shares the space can then add it, await it and work on it, whether it embeds a node or is a client of one.
  */
 import type { WorldEntries } from './things.ts'
 import { SkeinError, type ErrorCode } from '../../src/base/errors.ts'
 import { checkOptions } from '../../src/base/options.ts'
-import { perform } from '../../src/base/waiting/perform.ts'
+import { runOperation } from '../../src/base/waiting/perform.ts'
 import { sleep } from '../../src/base/waiting/timers.ts'
-import type { Demands, NewTask } from '../../src/tasks/new-task.ts'
-import { againMs } from './calls.ts'
+import type { WorkerRequirements, NewTask } from '../../src/tasks/new-task.ts'
+import { workerRetryMs } from './calls.ts'
 import type { Outcome, TakenTask, TaskDoor } from '../../src/tasks/task-operations.ts'
-import type { Every } from '../../src/tasks/every.ts'
+import type { ScheduleSpec } from '../../src/tasks/every.ts'
 import { keyOfTask } from '../../src/tasks/task.ts'
 import type { TaskView } from '../../src/tasks/view.ts'
 import { Attempt, type Steps } from './attempt.ts'
 import { Reconciler, type ReconcilerOptions } from './reconciler.ts'
-import { act, failureOf } from './effect.ts'
-import { demandsOf, isMet } from './demands.ts'
-import { checkRate, definitionOf, findOf, questionOf, undoOf } from './task.ts'
+import { runEffect, failureOf } from './effect.ts'
+import { requirementsOf, meetsRequirements } from './demands.ts'
+import { checkRate, defineTask, defineFindTask, defineQuestion, defineUndoTask } from './task.ts'
 import type {
   AddOptions,
   Answers,
   AnyOptions,
   Callable,
-  Definition,
+  TaskDefinition,
   EffectOptions,
   Made,
   QuestionOptions,
@@ -33,24 +33,27 @@ import type {
   TaskWriter,
 } from './task.ts'
 
-/** A space of a node in this process or of a client. */
+/** A space of an embedded node or of a client. */
 export interface WorldSpace<Tx> extends WorldEntries<Tx> {
   readonly tasks: TaskDoor<Tx>
 }
 
 export interface WorkOptions {
-  /** How many tasks are worked on at the same time: 1 by default. */
+  /** The number of tasks to run concurrently: 1 by default. */
   readonly atOnce?: number
-  /** Takes no more tasks. `work` resolves when those that have begun are over. */
+  /** Stops taking new tasks. `work` resolves once the running ones have finished. */
   readonly signal?: AbortSignal
 }
 
-/** How long one request waits for a task or a result. It is then repeated. */
+/** Long-poll duration of one request for a task or a result, after which it is repeated. */
 const pollMs = 30_000
-/** Errors that the next request would meet too. */
-const lasting: readonly ErrorCode[] = ['closed', 'space_deleted', 'unauthenticated', 'forbidden']
-/** For so many tasks it is remembered what they were put back for. A guess: far more than one program puts back at once. */
-const mostDemands = 1_000
+/** Errors that a retry would encounter again. */
+const permanentErrors: readonly ErrorCode[] = ['closed', 'space_deleted', 'unauthenticated', 'forbidden']
+/**
+ * Maximum number of postponed tasks whose requirements are remembered. Untuned: far more than one worker postpones at
+ * once.
+ */
+const maxPendingRequirements = 1_000
 
 const timerName = 'skein:timer'
 const questionName = 'skein:question'
@@ -60,20 +63,20 @@ type AnyAttempt<Tx> = Attempt<unknown, unknown, Tx>
 export class World<Tx extends TaskWriter> {
   readonly #space: WorldSpace<Tx>
   readonly #tasks: TaskDoor<Tx>
-  /** The sweeps of reconcilers, which begin with `work`. */
+  /** Starts the sweeps of each reconciler when `work` is called. */
   readonly #sweeps: ((signal: AbortSignal) => Promise<unknown>)[] = []
-  readonly #definitions = new Map<string, Definition>()
+  readonly #definitions = new Map<string, TaskDefinition>()
   readonly #steps: Steps<Tx>
-  /** By task name: limits that are still to be written down. */
+  /** Rate limits that have yet to be stored, by task name. */
   readonly #rates = new Map<string, Rate & { readonly version: number }>()
-  /** What this program demands of tasks that it has put back for that. */
-  readonly #demands = new Map<string, Demands>()
+  /** This worker's requirements for the tasks that it has postponed in order to impose them. */
+  readonly #pendingRequirements = new Map<string, WorkerRequirements>()
 
   constructor(space: WorldSpace<Tx>) {
     this.#space = space
     this.#tasks = space.tasks
     const timer = this.#callable(
-      definitionOf<string, null, Tx>(timerName, { key: (name) => name, run: () => null }),
+      defineTask<string, null, Tx>(timerName, { key: (name) => name, run: () => null }),
       ({ result }) => result,
     )
     const question = this.question<readonly [id: string, text: string, options: Answers]>(questionName, {
@@ -92,42 +95,48 @@ export class World<Tx extends TaskWriter> {
     }
   }
 
-  /** An effect changes something outside. Every caller gets what the one time made that it happened. */
+  /**
+   * Defines an effect, a task that changes something external. It happens once, and every caller receives that one
+   * result.
+   */
   task<Input, Result = void>(
     name: string,
     options: EffectOptions<Input, Result, Tx>,
   ): Task<Input, Made<Result>, Tx, Result>
   task<Input, Result = void>(name: string, options: TaskOptions<Input, Result, Tx>): Task<Input, Result, Tx>
   task<Input, Result>(name: string, options: AnyOptions<Input, Result, Tx>): Task<Input, unknown, Tx> {
-    const definition = definitionOf(name, options)
+    const definition = defineTask(name, options)
     if (options.rate !== undefined)
       this.#rates.set(name, { ...checkRate(name, options.rate), version: definition.version })
     const isEffect = definition.effect !== undefined || options.once !== undefined
     const answerOf = ({ result, receipt }: TaskView): unknown => (isEffect ? { receipt, result } : result)
     const callable = this.#callable<Input, unknown>(definition, answerOf)
-    const undo = undoOf(definition, options, (step, workflow, attempt) => this.#takeBack(step, workflow, attempt))
-    // A program that only asks for the task does not know how to take it back.
-    const works = (): void => void this.#definitions.set(undo.name, undo)
-    if (definition.run !== undefined || options.undo !== undefined) works()
-    const look = findOf(definition)
-    if (look !== undefined) this.#definitions.set(look.name, look)
+    const undo = defineUndoTask(definition, options, (step, workflow, attempt) =>
+      this.#compensate(step, workflow, attempt),
+    )
+    // A process that only invokes the task does not know how to compensate for it.
+    const registerUndo = (): void => void this.#definitions.set(undo.name, undo)
+    if (definition.run !== undefined || options.undo !== undefined) registerUndo()
+    const findTask = defineFindTask(definition)
+    if (findTask !== undefined) this.#definitions.set(findTask.name, findTask)
     return Object.assign(callable, {
-      next: async (given: Parameters<Task<Input, Result, Tx>['next']>[0] = {}) => {
-        works()
+      next: async (nextOptions: Parameters<Task<Input, Result, Tx>['next']>[0] = {}) => {
+        registerUndo()
         await this.#setRates()
-        const taken = await this.#tasks.next([name], { versions: { [name]: definition.version }, ...given })
+        const taken = await this.#tasks.next([name], { versions: { [name]: definition.version }, ...nextOptions })
         return taken && new Attempt<Input, unknown, Tx>(this.#tasks, taken, definition, this.#steps)
       },
     })
   }
 
   /**
-   * Does the task whenever the cron expression says so, also after this program has ended. Each run is a task of its own, named after its time.
-   * Of programs that say different times, the one with the highest `version` of the task counts. Returns the id of the schedule.
+   * Runs the task on a cron schedule, which persists after this process exits. Each run is a separate task, named after
+   * its time. If processes specify different schedules, the one with the highest task `version` wins. Returns the id of
+   * the schedule.
    */
   async every<Input>(
     cron: string,
-    options: Omit<Every, 'cron'>,
+    options: Omit<ScheduleSpec, 'cron'>,
     task: Callable<Input, unknown>,
     input: Input,
   ): Promise<string> {
@@ -139,20 +148,26 @@ export class World<Tx extends TaskWriter> {
     return id
   }
 
-  /** A question to a person or a program, as a task whose result is the answer. */
+  /** Defines a question to a person or an application, as a task whose result is the answer. */
   question<Input, Answer extends string = string>(
     name: string,
     options: QuestionOptions<Input, Answer>,
   ): Callable<Input, Answer> {
-    return this.#callable(questionOf(name, options), ({ result }) => result as Answer)
+    return this.#callable(defineQuestion(name, options), ({ result }) => result as Answer)
   }
 
-  /** Compares things outside with what is wanted of them, and mends what it may. Sweeps run in programs that call `work`. */
+  /**
+   * Defines a reconciler, which compares external resources with their desired state and repairs what its policy
+   * permits. Sweeps run in processes that call `work`.
+   */
   reconciler(kind: string, options: ReconcilerOptions): Reconciler<Tx> {
     return new Reconciler(this, this.#space, kind, options, (sweep) => void this.#sweeps.push(sweep))
   }
 
-  /** Writes down the limits of this program's tasks, unless a program of the same or a higher version did. Nodes keep to them. */
+  /**
+   * Stores the rate limits of this worker's tasks, unless a worker of the same or a higher version has. The nodes
+   * enforce them.
+   */
   async #setRates(): Promise<void> {
     for (const [name, rate] of this.#rates) {
       const key = `rate/${name}`
@@ -163,7 +178,7 @@ export class World<Tx extends TaskWriter> {
     }
   }
 
-  #callable<Input, Answer>(definition: Definition, answerOf: (task: TaskView) => Answer): Callable<Input, Answer> {
+  #callable<Input, Answer>(definition: TaskDefinition, answerOf: (task: TaskView) => Answer): Callable<Input, Answer> {
     const { name } = definition
     if (!/^[^/]+$/.test(name)) {
       throw new SkeinError('invalid_argument', `a task name is not empty and has no slash, unlike ${name}`)
@@ -172,7 +187,7 @@ export class World<Tx extends TaskWriter> {
     this.#definitions.set(name, definition)
     const idOf = (input: Input): string => `${name}/${definition.keyOf(input)}`
     const call = async (input: Input, options?: AddOptions): Promise<Answer> =>
-      answerOf(await this.#done(definition, idOf(input), input, options))
+      answerOf(await this.#runToCompletion(definition, idOf(input), input, options))
     return Object.assign(call, {
       definition: { ...definition, answerOf },
       add: async (input: Input, options?: AddOptions) => {
@@ -186,32 +201,37 @@ export class World<Tx extends TaskWriter> {
     })
   }
 
-  /** Adds a task, and resolves when it is done. If it is defined here with `run`, this program may do it. */
-  async #done(definition: Definition, id: string, input: unknown, added: AddOptions | undefined): Promise<TaskView> {
-    await this.#addAndRun(definition, id, input, added)
+  /** Adds a task and resolves when it is done. If it is defined here with `run`, this process may execute it. */
+  async #runToCompletion(
+    definition: TaskDefinition,
+    id: string,
+    input: unknown,
+    addOptions: AddOptions | undefined,
+  ): Promise<TaskView> {
+    await this.#addAndRun(definition, id, input, addOptions)
     for (;;) {
-      const task = await this.#tasks.get(id, { waitMs: definition.run === undefined ? pollMs : againMs })
+      const task = await this.#tasks.get(id, { waitMs: definition.run === undefined ? pollMs : workerRetryMs })
       if (task === undefined) throw new SkeinError('not_found', `the task ${id} was deleted`, { id })
       if (task.state === 'done') return task
-      const isAsked = task.state === 'asking' && !definition.isQuestion
-      if (isAsked || task.state === 'dropped') {
-        throw new SkeinError(isAsked ? 'task_asks' : 'task_dropped', `${id}: ${task.says}`, { id })
+      const isEscalated = task.state === 'asking' && !definition.isQuestion
+      if (isEscalated || task.state === 'dropped') {
+        throw new SkeinError(isEscalated ? 'task_asks' : 'task_dropped', `${id}: ${task.says}`, { id })
       }
-      // For a task that asks, the node answers at once and not only after a change. Pause before the next request.
-      if (task.state === 'asking') await sleep(againMs)
+      // For an escalated task the node responds immediately instead of long-polling, so pause before the next request.
+      if (task.state === 'asking') await sleep(workerRetryMs)
       await this.#help(task)
     }
   }
 
   async #addAndRun(
-    definition: Definition,
+    definition: TaskDefinition,
     id: string,
     input: unknown,
-    added: AddOptions | undefined,
+    addOptions: AddOptions | undefined,
     workflow?: AnyAttempt<Tx>,
   ): Promise<void> {
     const options = workflow && { for: { id: workflow.id, attempt: workflow.taken.attempt } }
-    const task = definition.describe(input, added)
+    const task = definition.describe(input, addOptions)
     if (definition.run === undefined) return this.#add(id, task, options)
     await this.#setRates()
     const versions = { [definition.name]: definition.version }
@@ -223,7 +243,7 @@ export class World<Tx extends TaskWriter> {
     await this.#tasks.add(id, task, options)
   }
 
-  /** Works on a task that somebody waits for, and on its steps. There may be no other program that does. */
+  /** Works on an awaited task and its steps, because there may be no other worker that does. */
   async #help({ id, state, steps = [] }: TaskView): Promise<void> {
     const definition = this.#definitionOf(id)
     if (definition?.run === undefined || state === 'done' || state === 'dropped') return
@@ -232,7 +252,7 @@ export class World<Tx extends TaskWriter> {
       if (task !== undefined) await this.#help(task)
     }
     const versions = { [definition.name]: definition.version }
-    // The task may wait until an earlier result is undone.
+    // The task may be blocked until an earlier result has been compensated.
     const undo = state === 'blocked' ? this.#definitions.get(`${definition.name}:undo`) : undefined
     const undoing = undo && (await this.#tasks.next([undo.name], { versions: { [undo.name]: undo.version } }))
     if (undo !== undefined && undoing !== undefined) await this.#run(undo, undoing)
@@ -240,7 +260,7 @@ export class World<Tx extends TaskWriter> {
     if (taken !== undefined) await this.#run(definition, taken)
   }
 
-  #definitionOf(id: string): Definition | undefined {
+  #definitionOf(id: string): TaskDefinition | undefined {
     return this.#definitions.get(id.slice(0, id.indexOf('/')))
   }
 
@@ -252,60 +272,61 @@ export class World<Tx extends TaskWriter> {
   ): Promise<Answer> {
     const { definition } = step
     const id = `${definition.name}/${definition.keyOf(input)}`
-    const asking = { for: { id: workflow.id, attempt: workflow.taken.attempt } }
+    const stepOptions = { for: { id: workflow.id, attempt: workflow.taken.attempt } }
     for (;;) {
       await this.#addAndRun(definition, id, input, options, workflow)
-      const task = await this.#over(workflow, id)
+      const task = await this.#awaitOrSuspend(workflow, id)
       if (task.state === 'done') return definition.answerOf(task) as Answer
-      // If it was taken back meanwhile, for another workflow, it is done again.
-      const isOpenAgain = await this.#tasks.add(id, definition.describe(input, options), asking)
+      // If the step was compensated meanwhile on behalf of another workflow, run it again.
+      const isOpenAgain = await this.#tasks.add(id, definition.describe(input, options), stepOptions)
       if (!isOpenAgain) throw new SkeinError('task_dropped', `${id}: ${task.says}`, { id })
     }
   }
 
-  /** Resolves when the task is done or dropped. If that takes longer, puts the workflow back, and never resolves. */
-  async #over(workflow: AnyAttempt<Tx>, id: string): Promise<TaskView> {
-    const task = await this.#tasks.get(id, { waitMs: againMs })
+  /**
+   * Resolves when the task is done or cancelled. If that does not happen promptly, suspends the workflow and never
+   * resolves.
+   */
+  async #awaitOrSuspend(workflow: AnyAttempt<Tx>, id: string): Promise<TaskView> {
+    const task = await this.#tasks.get(id, { waitMs: workerRetryMs })
     if (task === undefined) throw new SkeinError('not_found', `the task ${id} was deleted`, { id })
     if (task.state === 'done' || task.state === 'dropped') return task
     await workflow.end({ laterMs: 0, behind: id })
     return new Promise(() => undefined)
   }
 
-  async #takeBack(step: string, workflow: string, attempt: AnyAttempt<Tx>): Promise<void> {
+  async #compensate(step: string, workflow: string, attempt: AnyAttempt<Tx>): Promise<void> {
     for (;;) {
-      const behind = await this.#tasks.takeBack(step, workflow)
-      if (behind === undefined) return
-      const [definition, task] = [this.#definitionOf(behind), await this.#tasks.get(behind)]
+      const blocker = await this.#tasks.takeBack(step, workflow)
+      if (blocker === undefined) return
+      const [definition, task] = [this.#definitionOf(blocker), await this.#tasks.get(blocker)]
       if (definition !== undefined && task !== undefined) await this.#help(task)
-      await this.#over(attempt, behind)
-      if (behind !== step) return
+      await this.#awaitOrSuspend(attempt, blocker)
+      if (blocker !== step) return
     }
   }
 
-  /**
-   * Works on all tasks that are defined here with `run`, also those of programs that died, until the signal is aborted.
-   */
+  /** Runs all tasks that are defined here with `run`, including those of workers that died, until the signal aborts. */
   async work(options: WorkOptions = {}): Promise<void> {
     const { atOnce = 1, signal } = checkOptions(options, ['atOnce', 'signal'])
-    const over = new AbortController()
-    const isWorking = AbortSignal.any([over.signal, ...(signal ? [signal] : [])])
+    const stop = new AbortController()
+    const workSignal = AbortSignal.any([stop.signal, ...(signal ? [signal] : [])])
     try {
-      await Promise.all(this.#sweeps.map((begin) => begin(isWorking)))
-      await Promise.all(Array.from({ length: atOnce }, () => this.#workOne(signal)))
+      await Promise.all(this.#sweeps.map((begin) => begin(workSignal)))
+      await Promise.all(Array.from({ length: atOnce }, () => this.#workLoop(signal)))
     } finally {
-      over.abort()
+      stop.abort()
     }
   }
 
-  async #workOne(signal: AbortSignal | undefined): Promise<void> {
+  async #workLoop(signal: AbortSignal | undefined): Promise<void> {
     for (;;) {
       if (signal?.aborted === true) return
-      const able = [...this.#definitions.values()].filter(({ run }) => run !== undefined)
-      if (!able.some(({ name }) => name !== timerName && !/:(?:undo|find)$/.test(name))) {
+      const runnable = [...this.#definitions.values()].filter(({ run }) => run !== undefined)
+      if (!runnable.some(({ name }) => name !== timerName && !/:(?:undo|find)$/.test(name))) {
         throw new SkeinError('invalid_argument', 'no task is defined here with `run`')
       }
-      const versions = Object.fromEntries(able.map(({ name, version }) => [name, version]))
+      const versions = Object.fromEntries(runnable.map(({ name, version }) => [name, version]))
       try {
         await this.#setRates()
         const taken = await this.#tasks.next(Object.keys(versions), {
@@ -316,47 +337,55 @@ export class World<Tx extends TaskWriter> {
         const definition = taken && this.#definitionOf(taken.id)
         if (taken !== undefined && definition !== undefined) await this.#run(definition, taken)
       } catch (error) {
-        if (error instanceof SkeinError && lasting.includes(error.code)) throw error
-        await sleep(againMs)
+        if (error instanceof SkeinError && permanentErrors.includes(error.code)) throw error
+        await sleep(workerRetryMs)
       }
     }
   }
 
-  /** Resolves when the attempt is over, whatever came of it. Work that goes on after its attempt was lost is not waited for. */
-  async #run(definition: Definition, taken: TakenTask): Promise<void> {
+  /**
+   * Runs an attempt and resolves when it is over, whatever the outcome. Work that continues after its attempt was lost
+   * is not awaited.
+   */
+  async #run(definition: TaskDefinition, taken: TakenTask): Promise<void> {
     const { run, effect } = definition
-    // A look gets the input and the idempotency key of the task that it is for.
-    const of = definition.isLook === true ? (taken.input as Pick<TakenTask, 'input' | 'idempotencyKey'>) : {}
-    const attempt: AnyAttempt<Tx> = new Attempt(this.#tasks, { ...taken, ...of }, definition, this.#steps)
+    // A provider query receives the input and idempotency key of the task that it concerns.
+    const overrides = definition.isLook === true ? (taken.input as Pick<TakenTask, 'input' | 'idempotencyKey'>) : {}
+    const attempt: AnyAttempt<Tx> = new Attempt(this.#tasks, { ...taken, ...overrides }, definition, this.#steps)
     const work = async (): Promise<Outcome> => {
-      const given = attempt as unknown as Attempt<unknown, unknown, never>
+      const untyped = attempt as unknown as Attempt<unknown, unknown, never>
       try {
-        const settings = definition.isLook === true ? undefined : this.#unmet(definition, taken)
+        const settings = definition.isLook === true ? undefined : this.#unmetRequirements(definition, taken)
         if (settings !== undefined) return { laterMs: 0, settings }
-        if (effect !== undefined) return await act(effect, given, definition.outcomeOf)
-        return definition.outcomeOf(await run?.(attempt.input, given))
+        if (effect !== undefined) return await runEffect(effect, untyped, definition.outcomeOf)
+        return definition.outcomeOf(await run?.(attempt.input, untyped))
       } catch (error) {
-        // A step that was dropped stays so, however often the workflow runs.
-        const isHopeless = effect === undefined && error instanceof SkeinError && error.code === 'task_dropped'
-        return { ...failureOf(error, effect !== undefined), ...(isHopeless && { isNotDone: true }) }
+        // A cancelled step stays cancelled, however often the workflow is retried.
+        const isPermanent = effect === undefined && error instanceof SkeinError && error.code === 'task_dropped'
+        return { ...failureOf(error, effect !== undefined), ...(isPermanent && { isNotDone: true }) }
       }
     }
-    const working = work().then((outcome) => perform(attempt.working.end(outcome), (step) => attempt.carryOut(step)))
+    const working = work().then((outcome) =>
+      runOperation(attempt.working.end(outcome), (step) => attempt.carryOut(step)),
+    )
     await Promise.race([working, attempt.over])
     attempt.leave()
   }
 
   /**
-   * What this program demands of the task, unless its record says the same. Another program may have added it, and not have known the
-   * provider. Then the task is put back, and begins again under these demands.
+   * Returns this worker's requirements for the task, unless its record already meets them. Another process may have
+   * added the task without knowing the provider. The task is then postponed, and restarts under these requirements.
    */
-  #unmet(definition: Definition, { id, input, settings = {} }: TakenTask): Demands | undefined {
-    const demands = this.#demands.get(id) ?? demandsOf(definition.describe(input, undefined))
-    this.#demands.delete(id)
-    if (isMet(demands, settings)) return undefined
-    // `spend` may return another amount next time, which would put the task back for ever.
-    if (this.#demands.size < mostDemands) this.#demands.set(id, demands)
-    return demands
+  #unmetRequirements(
+    definition: TaskDefinition,
+    { id, input, settings = {} }: TakenTask,
+  ): WorkerRequirements | undefined {
+    const requirements = this.#pendingRequirements.get(id) ?? requirementsOf(definition.describe(input, undefined))
+    this.#pendingRequirements.delete(id)
+    if (meetsRequirements(requirements, settings)) return undefined
+    // Remember them, because `spend` may return a different amount each time, which would postpone the task forever.
+    if (this.#pendingRequirements.size < maxPendingRequirements) this.#pendingRequirements.set(id, requirements)
+    return requirements
   }
 }
 

@@ -1,5 +1,5 @@
 /** Writes the tables of docs/reference/http.md and stream.md from the rows of the operations and routes. */
-import { methodOf, routePath, placesOf } from '../../src/service/http/request.ts'
+import { methodOf, routePath, argumentLocations } from '../../src/service/http/request.ts'
 import type { Route } from '../../src/service/http/route.ts'
 import { routes } from '../../src/service/http/routes/all-routes.ts'
 import { operations } from '../../src/service/operations/all-operations.ts'
@@ -41,7 +41,7 @@ function cellsOf(cells: readonly string[]): string {
 
 export function routeRows(): string {
   const rows = routes.map((route) => {
-    const places = placesOf(route)
+    const places = argumentLocations(route)
     const query = places.flatMap((place) => (place.in === 'query' ? [`${place.name}=`] : []))
     const body = places.flatMap((place) => {
       return place.in === 'body' ? [place.isRequired ? place.name : `${place.name}?`] : []

@@ -10,12 +10,12 @@ import { rowsIn } from '../../test/support/replica/rows.test-kit.ts'
 import { positionsOf } from '../replica/positions.ts'
 import type { OriginId } from '../crdt/dot.ts'
 import { encodePacket } from '../wire/codec.ts'
-import type { Frame, Head, TreeCells, TreeOffer } from '../wire/frame.ts'
+import type { Frame, Head, SnapshotChunk, SnapshotBegin } from '../wire/frame.ts'
 import { Fleet, differences, type Member } from '../../test/support/anti-entropy/fleet.test-kit.ts'
-import type { Bounds } from './output.ts'
+import type { SyncLimits } from './output.ts'
 import { seeds, sized } from '../../test/support/random-runs.ts'
 
-function pair(bounds: Partial<Bounds> = {}, seed = 1): [Fleet, Member, Member] {
+function pair(bounds: Partial<SyncLimits> = {}, seed = 1): [Fleet, Member, Member] {
   const fleet = new Fleet({ members: 2, bounds, seed })
   fleet.linkAll()
   const [a, b] = fleet.members as readonly [Member, Member]
@@ -102,9 +102,9 @@ describe('adoption', () => {
     expect(differences(fleet)).toEqual([])
     expect(b.space.logs.get(b.replica.origin)?.seq).toBe(before)
     expect(b.reports.some(({ step, outcome }) => step === 'adopting' && outcome === 'done')).toBe(true)
-    const offer = fleet.frames('tree-offer')[0] as TreeOffer
+    const offer = fleet.frames('tree-offer')[0] as SnapshotBegin
     expect(offer.buckets.length).toBe(32)
-    const sent = (fleet.frames('tree-cells') as TreeCells[]).reduce((sum, { cells }) => sum + cells.length, 0)
+    const sent = (fleet.frames('tree-cells') as SnapshotChunk[]).reduce((sum, { cells }) => sum + cells.length, 0)
     expect(sent).toBeLessThan(20_000)
     expect(b.space.entry('k21').empty).toBe(true)
     expect(b.space.entry('k5').at('\x01\xc0')).toHaveLength(2)
@@ -249,7 +249,7 @@ describe('adoption', () => {
     fleet.link(a, b)
     fleet.settle()
     expect(differences(fleet)).toEqual([])
-    const seqs = (fleet.frames('tree-cells') as TreeCells[]).map(({ seq }) => seq)
+    const seqs = (fleet.frames('tree-cells') as SnapshotChunk[]).map(({ seq }) => seq)
     expect(new Set(seqs).size).toBe(seqs.at(-1))
     expect(seqs.length - new Set(seqs).size).toBeLessThanOrEqual(4)
     expect(fleet.frames('tree-offer')).toHaveLength(1)

@@ -1,18 +1,20 @@
 /**
- * Step 3, receiving side: asks a peer for the cells of the buckets that differ, and takes over its snapshot together
- * with its vector W. Meanwhile deltas that W covers are not applied, others are, and the space does not claim to
- * equal any other.
+ * Snapshot transfer, receiving side (anti-entropy step 3). Requests a peer's cells for the Merkle leaf ranges that
+ * differ, and merges that snapshot together with its version vector W. During the transfer, deltas that W covers are
+ * held back, other deltas are applied, and the space does not report itself as equal to any replica.
  *
- *   sum     recompute the local tree from the rows, unless the space is empty
- *   ask     send its sums. The offer names W and the buckets that differ
- *   take    check chunks as they arrive, and stage them as rows
- *   store   seal the rows once all are stored. They are then folded in step by step (see Adoption)
+ * The main states are:
+ * - `sum`: recompute the local Merkle tree from the stored rows, unless the space is empty.
+ * - `ask`: send the range sums. The peer's offer names W and the ranges that differ.
+ * - `take`: validate chunks as they arrive, and stage them as rows.
+ * - `store`: commit the snapshot once all rows are stored. It is then applied incrementally (see `SnapshotMerge`).
  *
- * The peer is not trusted. Order, buckets and dots are checked. So is the resulting root, if W covers everything that
- * is here.
+ * The peer is not trusted. The receiver validates cell order, ranges and dots, and also the resulting root if W covers
+ * the local vector.
  *
- * Step 4 is the same for two replicas that have seen the same and differ all the same, which only damage or a bug can cause. The sums
- * show damage. If both sides are sound, the cells are settled by a rule that gives both the same result (`settling`).
+ * Step 4 uses the same protocol for two replicas with equal vectors but different cells, which only corruption or a bug
+ * can cause. The sums reveal corruption. If both sides are intact, a deterministic rule gives both the same cells
+ * (`settling`).
  */
 import { compareUtf8 } from '../base/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
@@ -23,31 +25,34 @@ import { compareSiblings, type Sibling } from '../crdt/merge-cell.ts'
 import { decodeDelta, linkBytes } from '../crdt/delta.ts'
 import { covers, type OriginId, type ReadonlyVector, type Vector } from '../crdt/dot.ts'
 import { decodeSnapshot } from '../crdt/snapshot.ts'
-import { Buckets, Staging, noCells, type Adoption, type SpaceState } from '../replica/adoption.ts'
-import { meet, runBefore } from '../replica/forks.ts'
-import { isTooBusy, mayBeLost, readopt } from '../replica/readopt.ts'
-import type { Correction, Space } from '../replica/space.ts'
+import { LeafRanges, SnapshotStaging, noCells, type SnapshotMerge, type SpaceState } from '../replica/adoption.ts'
+import { compareHeads, chainHashesBefore } from '../replica/forks.ts'
+import { isTooBusy, mayBeLost, recoverFromFork } from '../replica/readopt.ts'
+import type { LeafCorrection, Space } from '../replica/space.ts'
 import { positionsOf } from '../replica/positions.ts'
-import { digest, leafOf, type Sum } from '../replica/tree.ts'
-import type { Head, NodeId, TreeAck, TreeAsk, TreeCells, TreeOffer } from '../wire/frame.ts'
-import { exchanged, sameSum, sumOf } from './digests.ts'
+import { digestSibling, leafOf, type Sum } from '../replica/tree.ts'
+import type { Head, NodeId, SnapshotAck, SnapshotRequest, SnapshotChunk, SnapshotBegin } from '../wire/frame.ts'
+import { replaceInSum, sameSum, decodeSum } from './digests.ts'
 import type { Forks } from './forks.ts'
 import type { StoredStates } from './stored-states.ts'
-import { Tally, type SessionReport, type Shared } from './output.ts'
-import { Sums, bucketsFor, eachSibling, type Scans } from './scan.ts'
+import { SessionStats, type SessionReport, type SyncContext } from './output.ts'
+import { MerkleSums, leafRangeCount, eachSibling, type Scans } from './scan.ts'
 
 /**
- * Limit for the dots in the contexts of an offer, over all its frames. Enough for two thousand origins that have seen
- * each other.
+ * Maximum number of dots in the causal contexts of an offer, across all its frames. Enough for two thousand origins
+ * that have all seen each other.
  */
 const maxDots = 16 * limits.frameDots
 
 type State = 'sum' | 'ask' | 'take' | 'store' | 'keys' | 'renew' | 'done'
 
-/** Why a snapshot is taken: this node lacks much, it is on the losing side of a fork, or its cells differ although it has seen the same. */
-export type AdoptCause = 'behind' | 'fork' | 'dispute'
+/**
+ * The reason for a snapshot transfer: this node is far behind, it is on the losing side of a fork, or its cells differ
+ * from a peer's although their vectors are equal.
+ */
+export type SnapshotCause = 'behind' | 'fork' | 'dispute'
 
-export class Adopt {
+export class SnapshotReceiver {
   readonly space: Space
   readonly peer: NodeId
   readonly session: number
@@ -56,27 +61,30 @@ export class Adopt {
   paused: boolean = false
   outcome: SessionReport['outcome'] | 'sealed' | undefined
   /**
-   * The peer has closed an origin of which this node has another history. Its snapshot must replace the local state.
+   * The peer has closed an origin for which this node has a different history, so the peer's snapshot must replace the
+   * local state.
    */
   isOnLosingSide: boolean = false
-  /** The snapshot comes from the winning side of a fork and replaces everything here. */
+  /** The snapshot comes from the winning side of a fork and replaces all local state. */
   readonly isFromWinner: boolean
-  readonly #shared: Shared
+  readonly #shared: SyncContext
   readonly #scans: Scans
   readonly #forks: Forks
-  readonly #tally: Tally
+  readonly #tally: SessionStats
   /** When the peer last sent anything about this session, even if only a keepalive. */
-  #heardMs: number
+  #lastReceivedMs: number
   readonly #timeoutMs: number
   #state: State = 'sum'
   #scan = 0
-  #own: { readonly vector: ReadonlyVector; readonly root: Sum; readonly sums: Sums; readonly width: number } | undefined
+  #local:
+    | { readonly vector: ReadonlyVector; readonly root: Sum; readonly sums: MerkleSums; readonly width: number }
+    | undefined
   /** The local cells do not add up to their root, so the peer's cells replace them. */
-  #isDamaged = false
-  readonly #cause: AdoptCause
-  /** How often the local rows are read, at most, until their sum matches the root in memory. A guess. */
+  #isCorrupt = false
+  readonly #cause: SnapshotCause
+  /** Remaining attempts to scan the local rows until their sum matches the in-memory root. Untuned. */
   #attemptsLeft = 5
-  #corrections: readonly Correction[] = []
+  #corrections: readonly LeafCorrection[] = []
   /** The number of entries found in the rows, minus the number that the space had counted. */
   #uncountedEntries = 0
   readonly #heads: Head[] = []
@@ -84,29 +92,29 @@ export class Adopt {
   readonly #headsByFrame: Head[][] = []
   /** The number of dots in the contexts of the heads. */
   #contextDots = 0
-  /** The number of chain links that came with the heads. */
-  #linkCount = 0
+  /** The number of chain hashes that came with the heads. */
+  #chainHashCount = 0
   /** The sum over the peer's whole snapshot. */
   #root: Sum | undefined
   #vector: Vector = new Map()
-  #buckets = new Buckets(new Uint8Array(0))
+  #ranges = new LeafRanges(new Uint8Array(0))
   #received = 0
   #last: { readonly key: string; readonly name: string; readonly sibling: Sibling } | undefined
   readonly #sum: Sum = new Uint32Array(5)
   readonly #lastKeys: string[] = []
-  #staging: Staging | undefined
-  #sealed: Adoption | undefined
+  #staging: SnapshotStaging | undefined
+  #merge: SnapshotMerge | undefined
   #acknowledged = 0
   readonly #keys: string[] = []
 
   constructor(
-    shared: Shared,
+    shared: SyncContext,
     scans: Scans,
     forks: Forks,
     space: Space,
     peer: NodeId,
     nowMs: number,
-    cause: AdoptCause,
+    cause: SnapshotCause,
   ) {
     this.#shared = shared
     this.#scans = scans
@@ -117,36 +125,39 @@ export class Adopt {
     this.peer = peer
     this.session = shared.random.uint32()
     this.movedMs = nowMs
-    this.#heardMs = nowMs
+    this.#lastReceivedMs = nowMs
     const { silentMs, maxSilentMs } = shared.bounds
     this.#timeoutMs = Math.min(maxSilentMs, silentMs * 2 ** shared.backoff.failures(peer, space.id))
-    this.#tally = new Tally(nowMs)
+    this.#tally = new SessionStats(nowMs)
   }
 
   /** The peer sent a keepalive: it is still working on the snapshot. */
   heard(nowMs: number): void {
-    this.#heardMs = nowMs
+    this.#lastReceivedMs = nowMs
   }
 
-  /** Whether the peer has timed out: it sent no keepalive, or for very long nothing else, or did not reconnect. */
+  /**
+   * Reports whether the peer has timed out: it sent no keepalive, made no progress for a long time, or did not
+   * reconnect.
+   */
   isLate(nowMs: number): boolean {
     if (!this.isWaiting) return false
     const { lateMs, readMs } = this.#shared.bounds
     if (nowMs - this.movedMs > readMs) return true
-    if (this.paused) return nowMs - Math.max(this.movedMs, this.#heardMs) > lateMs
-    // While this node has not acknowledged all chunks, the peer may have to wait before it can send more.
-    const isOwed = this.#state === 'ask' || this.#acknowledged === this.#received
-    return isOwed && nowMs - this.#heardMs > this.#timeoutMs
+    if (this.paused) return nowMs - Math.max(this.movedMs, this.#lastReceivedMs) > lateMs
+    // While chunks are unacknowledged, the peer may be blocked by flow control.
+    const isChunkDue = this.#state === 'ask' || this.#acknowledged === this.#received
+    return isChunkDue && nowMs - this.#lastReceivedMs > this.#timeoutMs
   }
 
   start(storedStates: StoredStates): void {
     const isNew = this.space.tree.root[4] === 0 && this.#cause === 'behind'
-    if (this.isFromWinner || isNew) return this.#ask(new Uint8Array(0))
-    // The sums describe the cells as they are now, so hold back all deltas of other nodes until the snapshot's vector is known.
+    if (this.isFromWinner || isNew) return this.#requestSnapshot(new Uint8Array(0))
+    // The sums describe the cells as they are now, so hold back all remote deltas until the snapshot's vector is known.
     this.space.target = allDots
     storedStates.next(this.space, (stored) => {
       if (this.outcome !== undefined) return
-      const sums = new Sums()
+      const sums = new MerkleSums()
       let entries = 0
       this.#scan = this.#scans.start(this.space, {
         entry: (entry) => {
@@ -155,14 +166,14 @@ export class Adopt {
         },
         page: (done, nowMs) => {
           this.movedMs = nowMs
-          if (done) this.#summed(stored, sums, entries, storedStates)
+          if (done) this.#onSummed(stored, sums, entries, storedStates)
         },
-        failed: (why) => this.#failDamaged(why),
+        failed: (why) => this.#failCorrupt(why),
       })
     })
   }
 
-  #summed(stored: SpaceState, sums: Sums, entries: number, storedStates: StoredStates): void {
+  #onSummed(stored: SpaceState, sums: MerkleSums, entries: number, storedStates: StoredStates): void {
     const { space } = this
     if (!sameSum(sums.root, stored.root)) {
       // The tree can only be corrected from rows that match memory.
@@ -170,42 +181,44 @@ export class Adopt {
         if (--this.#attemptsLeft === 0) return this.end('late', this.movedMs)
         return this.start(storedStates)
       }
-      if (!this.#isDamaged) this.#integrity('the cells on the disk do not add up to the root')
-      this.#isDamaged = true
+      if (!this.#isCorrupt) this.#reportIntegrity('the cells on the disk do not add up to the root')
+      this.#isCorrupt = true
       this.#corrections = space.corrections((leaf) => sums.leaf(leaf))
       this.#uncountedEntries = entries - space.entries.count
     }
-    const width = bucketsFor(sums.root[4] as number)
-    this.#own = { vector: stored.vector, root: sums.root.slice(), sums, width }
-    this.#ask(sums.folded(width))
+    const width = leafRangeCount(sums.root[4] as number)
+    this.#local = { vector: stored.vector, root: sums.root.slice(), sums, width }
+    this.#requestSnapshot(sums.folded(width))
   }
 
-  /** Both sides have seen the same and are sound, but their cells differ. */
+  /** Whether both replicas are intact and have equal vectors, but their cells differ. */
   get #isDispute(): boolean {
-    return this.#cause === 'dispute' && !this.#isDamaged
+    return this.#cause === 'dispute' && !this.#isCorrupt
   }
 
-  #failDamaged(why: string): void {
-    this.#integrity(why)
+  #failCorrupt(reason: string): void {
+    this.#reportIntegrity(reason)
     this.end('refused', this.movedMs)
   }
 
-  #ask(sums: Uint8Array): void {
+  #requestSnapshot(sums: Uint8Array): void {
     this.#state = 'ask'
-    this.#heardMs = this.movedMs
+    this.#lastReceivedMs = this.movedMs
     this.#tally.roundTrips++
     this.#send({ kind: 'tree-ask', vector: this.space.history.chainHeads(), sums, after: '' })
   }
 
-  #send(part: Omit<TreeAsk, 'space' | 'session'> | Omit<TreeAck, 'space' | 'session'>): void {
+  #send(part: Omit<SnapshotRequest, 'space' | 'session'> | Omit<SnapshotAck, 'space' | 'session'>): void {
     const frame = { ...part, space: this.space.id, session: this.session }
     this.#shared.outputs.push({ kind: 'send', to: this.peer, frame })
   }
 
-  /** The link to the peer is back. Continues with its snapshot, or ends the session if none was offered yet. */
+  /**
+   * Resumes the transfer after the link to the peer is restored, or ends the session if no snapshot was offered yet.
+   */
   resume(nowMs: number): void {
     this.paused = false
-    this.#heardMs = nowMs
+    this.#lastReceivedMs = nowMs
     // The request may have been lost. Starting again is cheap.
     if (this.#state === 'ask') return this.end('lost', nowMs)
     if (this.#state !== 'take') return
@@ -216,43 +229,44 @@ export class Adopt {
   }
 
   /** Handles an offer. Throws `malformed`. */
-  offered(offer: TreeOffer, nowMs: number): void {
+  offered(offer: SnapshotBegin, nowMs: number): void {
     // An offer with many heads comes in several frames, all of them before the first cell.
     const isFirst = this.#state === 'ask'
     if (!isFirst && (this.#state !== 'take' || this.#received > 0)) return
     const { space } = this
-    this.movedMs = this.#heardMs = nowMs
-    const width = this.#own?.width ?? 0
+    this.movedMs = this.#lastReceivedMs = nowMs
+    const width = this.#local?.width ?? 0
     if (offer.buckets.length !== width / 8 && offer.buckets.length > 0) malformed('buckets that were not asked for')
-    if (!this.#isFit(offer, nowMs)) return
-    const told: Head[] = []
+    if (!this.#checkForks(offer, nowMs)) return
+    const heads: Head[] = []
     for (const head of offer.heads) {
       const { origin, seq, chain, fork, links } = head
       if (this.#vector.has(origin)) malformed('one origin has two heads')
       this.#vector.set(origin, seq)
       // Byte fields are views of the packet, which does not outlive this call.
-      const kept = fork && { fork: { ...fork, link: fork.link.slice() } }
-      told.push({ ...head, chain: chain.slice(), ...kept, ...(links && { links: links.slice() }) })
+      const forkCopy = fork && { fork: { ...fork, link: fork.link.slice() } }
+      heads.push({ ...head, chain: chain.slice(), ...forkCopy, ...(links && { links: links.slice() }) })
       this.#contextDots += head.context.length
-      this.#linkCount += (links?.length ?? 0) / linkBytes
+      this.#chainHashCount += (links?.length ?? 0) / linkBytes
     }
-    this.#heads.push(...told)
-    this.#headsByFrame.push(told)
+    this.#heads.push(...heads)
+    this.#headsByFrame.push(heads)
     if (this.#contextDots > maxDots) malformed('more context than is held')
-    if (this.#linkCount > limits.offerLinks) malformed('more links than are kept')
+    if (this.#chainHashCount > limits.offerLinks) malformed('more links than are kept')
     if (this.#heads.length > limits.frameOrigins) malformed('more origins than a vector may have')
     if (!isFirst) return
-    this.#root = sumOf(offer.root, offer.count)
-    this.#buckets = new Buckets(offer.buckets.slice())
+    this.#root = decodeSum(offer.root, offer.count)
+    this.#ranges = new LeafRanges(offer.buckets.slice())
     this.#state = 'take'
-    this.#staging = space.staging = new Staging(space.number)
-    // A snapshot that replaces everything need not hold back any delta. A repair holds back all others, also those beyond the snapshot.
-    if (this.#cause === 'behind' && !this.#isDamaged) space.target = this.#vector
+    this.#staging = space.staging = new SnapshotStaging(space.number)
+    // A snapshot that replaces everything need not hold back any delta. A repair holds back all remote deltas,
+    // including those beyond the snapshot.
+    if (this.#cause === 'behind' && !this.#isCorrupt) space.target = this.#vector
   }
 
   /**
-   * Checks that the snapshot has everything that its origins had seen. Of a closed origin, any sequence counts as
-   * seen.
+   * Checks that the snapshot is causally closed: it covers everything that its origins had seen. For a closed origin,
+   * any sequence number counts as covered.
    */
   #checkContexts(): void {
     const closed = new Set<OriginId>()
@@ -265,64 +279,68 @@ export class Adopt {
     }
   }
 
-  /** Checks the offer for forks. Ends the session and returns false if there is one, since nothing is merged across it. */
-  #isFit(offer: TreeOffer, nowMs: number): boolean {
+  /**
+   * Checks the offer for forks. If there is one, ends the session and returns false, because state is never merged
+   * across a fork.
+   */
+  #checkForks(offer: SnapshotBegin, nowMs: number): boolean {
     const { space, peer } = this
     const { replica } = this.#shared
-    let isFit = true
-    let mustTell = false
+    let isMergeable = true
+    let mustNotify = false
     for (const head of offer.heads) {
-      // A peer that has more deltas of this node's own origin than the node itself has met a copy of the node.
+      // If the peer has more deltas of this node's origin than the node itself, a clone of this node has written them.
       const isCopied = head.origin === replica.origin && head.seq > (space.vector.get(head.origin) ?? 0)
       if (isCopied) replica.renewSoon()
-      const meeting = meet(space, head, runBefore(head))
-      const { kind } = meeting
+      const action = compareHeads(space, head, chainHashesBefore(head))
+      const { kind } = action
       // Close the origin now. Deltas in the snapshot may have seen dots beyond its end, and no new delta may reuse those dots.
-      if (kind === 'take' && !this.isFromWinner) this.#forks.close(space, peer, head, meeting.fork, nowMs)
+      if (kind === 'take' && !this.isFromWinner) this.#forks.close(space, peer, head, action.fork, nowMs)
       if (kind === 'astray') this.isOnLosingSide = true
       if (kind !== 'none' && kind !== 'take' && kind !== 'tell') this.#forks.found(space, peer, head)
-      mustTell ||= kind === 'tell'
-      if (isCopied || (kind !== 'none' && kind !== 'take')) isFit = false
+      mustNotify ||= kind === 'tell'
+      if (isCopied || (kind !== 'none' && kind !== 'take')) isMergeable = false
     }
-    // From the winning side of a fork, everything is taken.
+    // A snapshot from the winning side of a fork is accepted unconditionally.
     if (this.isFromWinner) return true
-    // The peer does not know that an origin is closed here. Two nodes whose logs no longer help each other would refuse each other for ever.
-    if (mustTell) {
+    // The peer does not know that an origin is closed here. Without this notification, two nodes that cannot catch up
+    // from each other's logs would reject each other's snapshots forever.
+    if (mustNotify) {
       this.#shared.outputs.push({ kind: 'send', to: peer, frame: this.#forks.frame(space, space.id, false) })
     }
-    if (!isFit) this.end('refused', nowMs)
-    return isFit
+    if (!isMergeable) this.end('refused', nowMs)
+    return isMergeable
   }
 
   /** Handles a chunk of cells. Throws `malformed`. */
-  cells({ seq, cells, last }: TreeCells, nowMs: number): void {
+  cells({ seq, cells, last }: SnapshotChunk, nowMs: number): void {
     if (this.#state !== 'take' || seq <= this.#received) return
     if (seq !== this.#received + 1) malformed('a chunk out of order')
     if (seq === 1) {
       this.#checkContexts()
-      // One side has seen more by now. A later greeting shows whether there is still a difference.
-      if (this.#isDispute && !isEqual(this.#own?.vector ?? this.space.vector, this.#vector))
+      // One side has advanced in the meantime. A later digest will show whether the replicas still differ.
+      if (this.#isDispute && !isEqual(this.#local?.vector ?? this.space.vector, this.#vector))
         return this.end('late', nowMs)
     }
     this.#received = seq
-    this.#heardMs = nowMs
+    this.#lastReceivedMs = nowMs
     if (cells.length > 0 || last) this.movedMs = nowMs
-    if (cells.length > 0) this.#take(cells.slice())
+    if (cells.length > 0) this.#stageCells(cells.slice())
     if (last) this.#complete(nowMs)
     else this.#acknowledge()
   }
 
-  #take(cells: Uint8Array): void {
+  #stageCells(cells: Uint8Array): void {
     let { key: lastKey = '' } = this.#last ?? {}
     decodeSnapshot(cells, new Map(), (key, type, path, sibling) => {
       const name = cellKey(type, path)
       if (!isAfter(this.#last, key, name, sibling)) malformed('cells out of order')
       this.#last = { key, name, sibling }
       const leaf = key === lastKey ? -1 : leafOf(key)
-      if (leaf >= 0 && !this.#buckets.has(leaf)) malformed('cells of a bucket that was not asked for')
+      if (leaf >= 0 && !this.#ranges.has(leaf)) malformed('cells of a bucket that was not asked for')
       lastKey = key
       if (!covers(this.#vector, sibling)) malformed('a dot beyond the vector')
-      digest(key, cellKey(type, path), sibling)
+      digestSibling(key, cellKey(type, path), sibling)
       for (let i = 0; i < 4; i++) this.#sum[i] = (this.#sum[i] as number) + (lanes[i] as number)
       this.#sum[4] = (this.#sum[4] as number) + 1
     })
@@ -333,7 +351,7 @@ export class Adopt {
     this.space.touch()
   }
 
-  /** Lets the peer send more chunks when the store has those that arrived. */
+  /** Acknowledges the chunks that have been stored, which lets the peer send more. */
   #acknowledge(): boolean {
     const seq = Math.min(this.#received, this.#staging?.storedCount ?? 0)
     if (seq <= this.#acknowledged || this.paused) return false
@@ -346,17 +364,17 @@ export class Adopt {
     if (this.#staging === undefined) return
     if (this.#state === 'take') {
       // The peer's timeout starts with the acknowledgement. While the link is down, none is sent and nothing is expected.
-      if (this.#acknowledge()) this.#heardMs = nowMs
+      if (this.#acknowledge()) this.#lastReceivedMs = nowMs
     } else if (this.#state === 'store' && this.#staging.storedCount === this.#lastKeys.length) {
       if (this.isFromWinner) this.#findAtRisk(nowMs)
-      else this.#seal(nowMs)
+      else this.#finalize(nowMs)
     }
   }
 
-  /** Finds the entries with cells that may be lost when the snapshot replaces them. Then requests a new incarnation. */
+  /** Finds the entries with cells that may be lost when the snapshot replaces them, then requests a new epoch. */
   #findAtRisk(nowMs: number): void {
     const { space } = this
-    // If no head of the offer closes an origin, the snapshot does not settle the fork.
+    // Unless a head of the offer closes an origin, the snapshot does not resolve the fork.
     if (!this.isOnLosingSide) return this.end('refused', nowMs)
     this.isOnLosingSide = false
     this.#state = 'keys'
@@ -372,15 +390,15 @@ export class Adopt {
       },
       page: (done) => {
         if (!done) return
-        // The vector may go back, so later writes need a new incarnation.
+        // The version vector may regress, so later writes need a new epoch.
         this.#state = 'renew'
         this.#shared.replica.renewSoon()
       },
-      failed: (why) => this.#failDamaged(why),
+      failed: (why) => this.#failCorrupt(why),
     })
   }
 
-  /** A new incarnation has started and has written nothing yet. Replaces the local state by the snapshot. */
+  /** Replaces the local state with the snapshot. Called when a new epoch has started and has no writes yet. */
   renewed(nowMs: number): void {
     if (this.#state !== 'renew') return
     const { space } = this
@@ -388,15 +406,15 @@ export class Adopt {
     if (isTooBusy(replica) || this.#isTooWide) return this.end('late', nowMs)
     const snapshot = {
       positions: positionsOf(space, this.#headsByFrame),
-      buckets: this.#buckets,
+      buckets: this.#ranges,
       lastKeys: this.#lastKeys,
       keys: new Set(this.#keys),
     }
     try {
-      this.#forks.settled(space, this.peer, readopt(replica, space, snapshot, this.#shared.wall(nowMs)))
+      this.#forks.settled(space, this.peer, recoverFromFork(replica, space, snapshot, this.#shared.wall(nowMs)))
     } catch (error) {
       if (!(error instanceof SkeinError)) throw error
-      return this.#failDamaged(error.message)
+      return this.#failCorrupt(error.message)
     }
     this.#staging = undefined
     this.#state = 'done'
@@ -404,11 +422,11 @@ export class Adopt {
   }
 
   #complete(nowMs: number): void {
-    const own = this.#own
-    // If the snapshot has seen everything that was here, the result equals it, and its root is known.
-    if (own === undefined || isCovered(own.vector, this.#vector)) {
-      const nothing = new Uint32Array(5)
-      const root = exchanged(own?.root ?? nothing, own?.sums.within(this.#buckets) ?? nothing, this.#sum)
+    const local = this.#local
+    // If the snapshot covers the local vector, the merged state equals the snapshot, so its root is known.
+    if (local === undefined || isCovered(local.vector, this.#vector)) {
+      const zero = new Uint32Array(5)
+      const root = replaceInSum(local?.root ?? zero, local?.sums.within(this.#ranges) ?? zero, this.#sum)
       if (this.#root === undefined || !sameSum(root, this.#root))
         malformed('cells that do not come to the root that was offered')
     }
@@ -417,21 +435,22 @@ export class Adopt {
     this.stored(nowMs)
   }
 
-  /** Whether the merged vector would have more origins than a frame can name. */
+  /** Whether the merged vector would have more origins than fit in a frame. */
   get #isTooWide(): boolean {
     let count = this.#vector.size
     for (const origin of this.space.vector.keys()) if (!this.#vector.has(origin)) count++
     return count > limits.frameOrigins
   }
 
-  #seal(nowMs: number): void {
+  #finalize(nowMs: number): void {
     const { space } = this
     if (this.#isTooWide) return this.end('refused', nowMs)
     const mine = new Map(space.vector)
-    const isAll = isCovered(mine, this.#vector)
-    const rule = this.#isDamaged ? 'replace' : this.#isDispute ? 'settle' : 'join'
-    // Only a snapshot with all local deltas repairs cells. Else every dot superseded before the fold is done must be remembered.
-    if (rule !== 'join' && !isAll) return this.end('late', nowMs)
+    const coversLocal = isCovered(mine, this.#vector)
+    const rule = this.#isCorrupt ? 'replace' : this.#isDispute ? 'settle' : 'join'
+    // Only a snapshot that covers all local deltas may repair cells. Otherwise every dot superseded before the merge
+    // completes would have to be tracked.
+    if (rule !== 'join' && !coversLocal) return this.end('late', nowMs)
     const superseded = this.#supersededKeys()
     if (superseded === undefined || !this.#canRead(superseded)) return
     space.target = undefined
@@ -439,45 +458,45 @@ export class Adopt {
       space.correct(this.#corrections, this.#uncountedEntries)
       this.#removeSuperseded(superseded)
       const owed =
-        rule !== 'settle' && isAll && this.#root !== undefined
-          ? exchanged(this.#root, space.tree.root, new Uint32Array(5))
+        rule !== 'settle' && coversLocal && this.#root !== undefined
+          ? replaceInSum(this.#root, space.tree.root, new Uint32Array(5))
           : undefined
-      const [theirs, buckets, lastKeys] = [this.#vector, this.#buckets, this.#lastKeys]
+      const [theirs, buckets, lastKeys] = [this.#vector, this.#ranges, this.#lastKeys]
       space.seal({ mine, theirs, buckets, lastKeys, owed, rule }, positionsOf(space, this.#headsByFrame))
     })
-    this.#sealed = space.adoption
+    this.#merge = space.adoption
     this.#staging = undefined
     this.#state = 'done'
     this.outcome = 'sealed'
   }
 
   /**
-   * The entries with local cells that the peer has already superseded. They are outside of the differing buckets, and were
-   * written here after the local sums were taken, by deltas that the snapshot has seen. Their buckets were equal, so the
-   * snapshot holds none of these writes. If the log no longer has one of the deltas, this ends the session and returns
-   * undefined.
+   * Returns the keys of entries with local cells that the peer has already superseded. These entries lie outside the
+   * differing ranges and were written here after the local sums were computed, by deltas that the snapshot covers.
+   * Their ranges were equal, so the snapshot contains none of those writes. If the log no longer has one of the deltas,
+   * ends the session and returns undefined.
    */
   #supersededKeys(): Set<string> | undefined {
     const keys = new Set<string>()
-    const own = this.#own
-    if (own === undefined) return keys
+    const local = this.#local
+    if (local === undefined) return keys
     for (const log of this.space.logs.values()) {
       const last = Math.min(log.seq, this.#vector.get(log.origin) ?? 0)
-      for (let seq = (own.vector.get(log.origin) ?? 0) + 1; seq <= last; seq++) {
+      for (let seq = (local.vector.get(log.origin) ?? 0) + 1; seq <= last; seq++) {
         const entry = log.entry(seq)
         if (entry === undefined) {
           this.end('late', this.movedMs)
           return undefined
         }
         const { writes } = decodeDelta(log.origin, seq, entry.body)
-        for (const { key } of writes) if (!this.#buckets.has(leafOf(key))) keys.add(key)
+        for (const { key } of writes) if (!this.#ranges.has(leafOf(key))) keys.add(key)
       }
     }
     return keys
   }
 
   #removeSuperseded(superseded: ReadonlySet<string>): void {
-    const { vector } = this.#own ?? { vector: this.#vector }
+    const { vector } = this.#local ?? { vector: this.#vector }
     for (const key of superseded) {
       this.space.mergeEntry(this.space.entry(key), noCells, (mine) =>
         mine.filter((sibling) => covers(vector, sibling) || !covers(this.#vector, sibling)),
@@ -485,7 +504,10 @@ export class Adopt {
     }
   }
 
-  /** Reads everything that the merge needs. If a row is damaged, this ends the session before any change, and returns false. */
+  /**
+   * Loads everything that the merge needs. If a row is corrupt, ends the session before anything has changed and
+   * returns false.
+   */
   #canRead(keys: Iterable<string>): boolean {
     const { space } = this
     try {
@@ -497,12 +519,12 @@ export class Adopt {
       return true
     } catch (error) {
       if (!(error instanceof SkeinError)) throw error
-      this.#failDamaged(error.message)
+      this.#failCorrupt(error.message)
       return false
     }
   }
 
-  #integrity(what: string, keys?: readonly string[]): void {
+  #reportIntegrity(what: string, keys?: readonly string[]): void {
     const { space } = this
     const peer = keys && this.peer
     this.#shared.outputs.push({ kind: 'event', event: { kind: 'integrity', space, peer, what, keys: keys ?? [] } })
@@ -527,8 +549,8 @@ export class Adopt {
       const isExpected = outcome === 'done' || outcome === 'lost' || outcome === 'stopped'
       if (!isExpected) this.#send({ kind: 'tree-ack', seq: 0, stop: true })
     }
-    const { settled = [] } = this.#sealed ?? {}
-    if (settled.length > 0) this.#integrity('cells differ from those of a peer that has seen the same', settled)
+    const { settled = [] } = this.#merge ?? {}
+    if (settled.length > 0) this.#reportIntegrity('cells differ from those of a peer that has seen the same', settled)
     this.outcome = outcome
     this.#state = 'done'
     this.#tally.cellsIn = this.#sum[4] as number
@@ -544,8 +566,8 @@ class AllDots extends Map<OriginId, number> {
 
 const allDots: ReadonlyVector = new AllDots()
 
-function malformed(what: string): never {
-  throw new SkeinError('malformed', what)
+function malformed(message: string): never {
+  throw new SkeinError('malformed', message)
 }
 
 function isCovered(vector: ReadonlyVector, by: ReadonlyVector): boolean {

@@ -1,18 +1,18 @@
-/** Tells peers what is durable on this node. */
+/** Reports to peers which deltas are durable on this node. */
 import { limits } from '../base/limits.ts'
 import type { Dot, OriginId, Vector } from '../crdt/dot.ts'
 import type { Space } from '../replica/space.ts'
-import type { SpaceId, StoredAsk } from '../wire/frame.ts'
-import type { Shared } from './output.ts'
-import { stateOf, type SyncPeer } from './peer.ts'
+import type { SpaceId, StoredRequest } from '../wire/frame.ts'
+import type { SyncContext } from './output.ts'
+import { spaceFingerprint, type SyncPeer } from './peer.ts'
 
 export class DurabilityReports {
-  readonly #shared: Shared
+  readonly #shared: SyncContext
   readonly #find: (id: SpaceId) => Space | undefined
-  /** Peers that wait for a report. */
+  /** Peers that are waiting for a report. */
   readonly #awaiting = new Set<SyncPeer>()
 
-  constructor(shared: Shared, find: (id: SpaceId) => Space | undefined) {
+  constructor(shared: SyncContext, find: (id: SpaceId) => Space | undefined) {
     this.#shared = shared
     this.#find = find
   }
@@ -29,19 +29,19 @@ export class DurabilityReports {
   }
 
   /**
-   * Reports what became durable here since the last report. The peer needs this to know which deltas are on every member's disk
-   * (replica/cut.ts). A greeting between equal replicas says the same in one bit, but replicas are seldom equal under constant
-   * writes.
+   * Reports what has become durable here since the last report. The peer needs this to compute the stable frontier
+   * (replica/cut.ts). A digest between equal replicas conveys the same in one bit, but replicas are seldom equal under
+   * constant writes.
    */
   report(peer: SyncPeer, nowMs: number): void {
     const { storedMs } = this.#shared.bounds
     for (const space of this.#shared.replica.spaces) {
       const { id } = space
       if (!peer.spaces.has(id) || nowMs - (peer.equalMs.get(id) ?? -Infinity) < storedMs) continue
-      let told = peer.reportedHere.get(id)
-      if (told === undefined) peer.reportedHere.set(id, (told = { atMs: peer.sinceMs, vector: new Map() }))
-      if (nowMs - told.atMs < storedMs || peer.isSettled(id, stateOf(space))) continue
-      if (this.#sendStored(peer, space, space.logs.keys(), false)) told.atMs = nowMs
+      let lastReport = peer.reportedHere.get(id)
+      if (lastReport === undefined) peer.reportedHere.set(id, (lastReport = { atMs: peer.sinceMs, vector: new Map() }))
+      if (nowMs - lastReport.atMs < storedMs || peer.isSettled(id, spaceFingerprint(space))) continue
+      if (this.#sendStored(peer, space, space.logs.keys(), false)) lastReport.atMs = nowMs
     }
   }
 
@@ -49,13 +49,13 @@ export class DurabilityReports {
     this.#awaiting.delete(peer)
   }
 
-  /** A batch was stored. */
+  /** Sends the reports that a newly stored batch makes due. */
   stored(): void {
     for (const peer of this.#awaiting) for (const id of peer.awaited.keys()) this.#reportAwaited(peer, id)
   }
 
-  /** A peer wants a durability report: now, or once the dots that it names are durable. */
-  asked(peer: SyncPeer, space: Space, { vector }: StoredAsk): void {
+  /** Handles a request for a durability report. Replies immediately, or once the dots that it names are durable. */
+  asked(peer: SyncPeer, space: Space, { vector }: StoredRequest): void {
     const { id } = space
     if (vector.length === 0) {
       this.#sendStored(peer, space, space.logs.keys(), true)
@@ -66,9 +66,10 @@ export class DurabilityReports {
     this.#awaiting.add(peer)
     for (const { origin, seq } of vector) {
       const before = wanted.get(origin)
-      // Every awaited dot is checked whenever a batch is stored, so limit those of unknown origins. The peer will ask again.
-      const isStrange = before === undefined && !space.vector.has(origin)
-      if (isStrange && wanted.size >= limits.strangeOrigins) continue
+      // Every awaited dot is checked after each stored batch, so limit the dots of unknown origins. The peer will
+      // retry.
+      const isUnknown = before === undefined && !space.vector.has(origin)
+      if (isUnknown && wanted.size >= limits.strangeOrigins) continue
       wanted.set(origin, Math.max(seq, before ?? 0))
     }
     this.#reportAwaited(peer, id)
@@ -77,30 +78,33 @@ export class DurabilityReports {
   #reportAwaited(peer: SyncPeer, id: SpaceId): void {
     const wanted = peer.awaited.get(id) as Vector
     const space = this.#find(id)
-    const here: OriginId[] = []
-    for (const [origin, seq] of wanted) if ((space?.logs.get(origin)?.durableSeq ?? 0) >= seq) here.push(origin)
-    for (const origin of here) wanted.delete(origin)
+    const durable: OriginId[] = []
+    for (const [origin, seq] of wanted) if ((space?.logs.get(origin)?.durableSeq ?? 0) >= seq) durable.push(origin)
+    for (const origin of durable) wanted.delete(origin)
     if (wanted.size === 0 || space === undefined) peer.awaited.delete(id)
     if (peer.awaited.size === 0) this.#awaiting.delete(peer)
-    if (space !== undefined && here.length > 0) this.#sendStored(peer, space, here, true)
+    if (space !== undefined && durable.length > 0) this.#sendStored(peer, space, durable, true)
   }
 
-  /** Tells the peer how far these origins are durable here. `again` repeats earlier reports, which may have been lost. */
-  #sendStored(peer: SyncPeer, space: Space, origins: Iterable<OriginId>, again: boolean): boolean {
+  /**
+   * Sends the peer the durable sequence numbers of these origins. `resend` repeats earlier reports, which may have been
+   * lost.
+   */
+  #sendStored(peer: SyncPeer, space: Space, origins: Iterable<OriginId>, resend: boolean): boolean {
     const { id } = space
-    let told = peer.reportedHere.get(id)
-    if (told === undefined) peer.reportedHere.set(id, (told = { atMs: peer.sinceMs, vector: new Map() }))
-    const news: Dot[] = []
+    let lastReport = peer.reportedHere.get(id)
+    if (lastReport === undefined) peer.reportedHere.set(id, (lastReport = { atMs: peer.sinceMs, vector: new Map() }))
+    const updates: Dot[] = []
     for (const origin of origins) {
       const seq = space.logs.get(origin)?.durableSeq ?? 0
-      // The sequence can also drop: when this node gives up the losing side of a fork.
-      if (seq === (told.vector.get(origin) ?? 0) && !(again && seq > 0)) continue
-      news.push({ origin, seq })
-      told.vector.set(origin, seq)
+      // The sequence number can also decrease, when this node abandons the losing side of a fork.
+      if (seq === (lastReport.vector.get(origin) ?? 0) && !(resend && seq > 0)) continue
+      updates.push({ origin, seq })
+      lastReport.vector.set(origin, seq)
     }
-    if (news.length > 0 || again) {
-      this.#shared.outputs.push({ kind: 'send', to: peer.node, frame: { kind: 'stored', space: id, vector: news } })
+    if (updates.length > 0 || resend) {
+      this.#shared.outputs.push({ kind: 'send', to: peer.node, frame: { kind: 'stored', space: id, vector: updates } })
     }
-    return news.length > 0
+    return updates.length > 0
   }
 }

@@ -5,9 +5,9 @@ import { counter } from '../crdt/types/counter.ts'
 import { register } from '../crdt/types/register.ts'
 import { faults, snapshotOf } from '../../test/support/replica/rows.test-kit.ts'
 import type { Deltas } from '../wire/frame.ts'
-import { shortNameOf } from '../wire/names.ts'
+import { originHashHex } from '../wire/names.ts'
 import { Fleet, type Member } from '../../test/support/anti-entropy/fleet.test-kit.ts'
-import { usualBounds } from './output.ts'
+import { defaultSyncLimits } from './output.ts'
 
 function expectEqual(...members: Member[]): void {
   const snapshots = members.map((member) => {
@@ -50,7 +50,7 @@ describe('greeting', () => {
     expect(fleet.frames('greeting').length).toBeGreaterThan(5)
     expect(fleet.frames('greeting').length).toBeLessThan(13)
     a.write('k', register, 'set', { value: 2 })
-    fleet.pass(3 * usualBounds.roundMs)
+    fleet.pass(3 * defaultSyncLimits.roundMs)
     expectEqual(a, b)
   })
 
@@ -58,12 +58,12 @@ describe('greeting', () => {
     const greetingsOf = (members: number): number[] => {
       const fleet = new Fleet({ members, bounds: { settledMs: 0 } })
       fleet.linkAll()
-      fleet.pass(usualBounds.roundMs)
+      fleet.pass(defaultSyncLimits.roundMs)
       return Array.from({ length: 10 }, () => {
-        fleet.pass(usualBounds.roundMs / 4)
+        fleet.pass(defaultSyncLimits.roundMs / 4)
         fleet.sent.length = 0
         for (const { sync } of fleet.members) sync.changed(fleet.nowMs)
-        fleet.pass(usualBounds.burstMs)
+        fleet.pass(defaultSyncLimits.burstMs)
         return fleet.frames('greeting').length
       })
     }
@@ -279,7 +279,7 @@ describe('exchange', () => {
     fleet.settle()
     const answers = fleet.frames('vector').length - before
     expect(answers).toBeGreaterThan(0)
-    expect(answers).toBeLessThanOrEqual((2 * usualBounds.windowBytes) / usualBounds.chunkBytes)
+    expect(answers).toBeLessThanOrEqual((2 * defaultSyncLimits.windowBytes) / defaultSyncLimits.chunkBytes)
   })
 
   test('[AE2] writes during an exchange are kept, and rounds bring three nodes together', () => {
@@ -339,7 +339,7 @@ describe('deltas that their writer withholds until its disk has them', () => {
     fleet.pass(60_000)
     fleet.filter = () => true
     // However many answers were lost before, the next attempt comes within this time.
-    fleet.pass(usualBounds.lateMs + 2000)
+    fleet.pass(defaultSyncLimits.lateMs + 2000)
     expectEqual(a, b)
   })
 })
@@ -352,7 +352,7 @@ test('[AE2] a peer whose chains arrive but whose vectors are lost gets the chang
   expect(fleet.frames('chains').length).toBeGreaterThan(0)
   expect([...a.events, ...b.events]).toEqual([])
   fleet.filter = () => true
-  fleet.pass(usualBounds.lateMs + 2000)
+  fleet.pass(defaultSyncLimits.lateMs + 2000)
   expectEqual(a, b)
 })
 
@@ -407,7 +407,7 @@ describe('a lost answer', () => {
     const credit = {
       kind: 'vector',
       space: b.space.id,
-      entries: [{ origin: shortNameOf(origin), seq: 1 }],
+      entries: [{ origin: originHashHex(origin), seq: 1 }],
       form: 'short',
       answer: false,
     } as const
@@ -469,7 +469,7 @@ describe('an answer that arrives after its timeout', () => {
     expect(held.length).toBeGreaterThan(0)
     // A must not ask again by itself.
     fleet.filter = ({ frame }) => frame.kind !== 'greeting'
-    fleet.pass(3 * usualBounds.answerMs)
+    fleet.pass(3 * defaultSyncLimits.answerMs)
     fleet.letters.push(...held)
     fleet.settle()
     expect(a.read('k99', register)).toBe(99)

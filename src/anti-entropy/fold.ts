@@ -1,35 +1,35 @@
-/** Folds a sealed snapshot into its space: a bounded step per batch, over the keys that a scan brings. */
-import type { Adoption } from '../replica/adoption.ts'
+/** Applies a committed snapshot to its space, one bounded step per batch, over the keys that a scan yields. */
+import type { SnapshotMerge } from '../replica/adoption.ts'
 import type { Space } from '../replica/space.ts'
 import type { StoredStates } from './stored-states.ts'
-import type { Shared } from './output.ts'
+import type { SyncContext } from './output.ts'
 import type { Scans } from './scan.ts'
 
-export class Fold {
+export class SnapshotApplier {
   readonly space: Space
   done: boolean = false
-  readonly #shared: Shared
+  readonly #shared: SyncContext
   readonly #scans: Scans
-  readonly #adoption: Adoption
+  readonly #merge: SnapshotMerge
   #scan = 0
-  #asked = false
+  #isPageRequested = false
 
-  constructor(shared: Shared, scans: Scans, space: Space, adoption: Adoption) {
+  constructor(shared: SyncContext, scans: Scans, space: Space, adoption: SnapshotMerge) {
     this.#shared = shared
     this.#scans = scans
     this.space = space
-    this.#adoption = adoption
+    this.#merge = adoption
   }
 
   start(storedStates: StoredStates): void {
     storedStates.next(this.space, () => {
       this.#scan = this.#scans.start(this.space, {
-        // Two requests at once would get the same page, and miss the next one.
+        // Two concurrent requests would get the same page and miss the next one.
         isPaced: true,
-        entry: ({ key }) => this.#adoption.feed([key], false),
+        entry: ({ key }) => this.#merge.feed([key], false),
         page: (done) => {
-          this.#asked = false
-          this.#adoption.feed([], done)
+          this.#isPageRequested = false
+          this.#merge.feed([], done)
           this.step()
         },
         failed: (what) => {
@@ -42,8 +42,8 @@ export class Fold {
   }
 
   /**
-   * Folds some entries in once the store has the previous ones, so memory grows with the step and not with the
-   * snapshot.
+   * Applies the next entries once the previous ones are stored, so that memory use is bounded by the step size rather
+   * than the snapshot size.
    */
   step(): void {
     const { replica, bounds } = this.#shared
@@ -53,19 +53,19 @@ export class Fold {
       this.done = true
     }
     if (this.done || this.#scan === 0 || !replica.isStored(space)) return
-    if (this.#adoption.wantsKeys) {
-      if (!this.#asked) this.#scans.more(this.#scan)
-      this.#asked = true
+    if (this.#merge.wantsKeys) {
+      if (!this.#isPageRequested) this.#scans.more(this.#scan)
+      this.#isPageRequested = true
       return
     }
-    const isThrough = this.#adoption.fold(bounds.foldEntries)
+    const isComplete = this.#merge.fold(bounds.foldEntries)
     replica.read(space)
-    if (!isThrough) {
+    if (!isComplete) {
       if (replica.isStored(space)) this.step()
       return
     }
     this.done = true
-    if (this.#adoption.isShort) {
+    if (this.#merge.isShort) {
       const what = 'the adopted snapshot does not add up to the root that was announced'
       this.#shared.outputs.push({ kind: 'event', event: { kind: 'integrity', space, peer: undefined, what, keys: [] } })
     }

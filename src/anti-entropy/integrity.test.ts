@@ -5,12 +5,12 @@ import { counter } from '../crdt/types/counter.ts'
 import { register } from '../crdt/types/register.ts'
 import { KeyWriter, table } from '../replica/row-keys.ts'
 import { Fleet, differences, rot, type Member } from '../../test/support/anti-entropy/fleet.test-kit.ts'
-import type { Bounds } from './output.ts'
+import type { SyncLimits } from './output.ts'
 import { seeds, sized } from '../../test/support/random-runs.ts'
 
 const name = '\x01\xc0'
 
-function pair(bounds: Partial<Bounds> = {}, seed = 1, entries = 200): [Fleet, Member, Member] {
+function pair(bounds: Partial<SyncLimits> = {}, seed = 1, entries = 200): [Fleet, Member, Member] {
   const fleet = new Fleet({ members: 2, bounds, seed })
   fleet.linkAll()
   const [a, b] = fleet.members as readonly [Member, Member]

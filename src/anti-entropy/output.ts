@@ -7,14 +7,16 @@ import type { Frame, NodeId } from '../wire/frame.ts'
 import type { PeerBackoff } from './peer-backoff.ts'
 
 /**
- * `equal`: same context and same root, proven at this moment. `apart`: different contexts, so something is still in flight.
- * `unequal`: same context but different roots, which must not happen. `catching-up`: one of the two is taking over a snapshot,
- * so they cannot be compared.
+ * The result of comparing digests:
+ * - `equal`: same context and same root, proven at this moment.
+ * - `apart`: different contexts, so some deltas are still in flight.
+ * - `unequal`: same context but different roots, which must not happen.
+ * - `catching-up`: one side is receiving a snapshot, so the two cannot be compared.
  */
 export type Comparison = 'equal' | 'apart' | 'unequal' | 'catching-up'
 
 export type Report =
-  /** A greeting arrived. `durable`: the peer has everything that it greeted about on its disk. */
+  /** A digest arrived. `durable`: everything that the digest covers is durable on the peer. */
   | {
       readonly kind: 'compared'
       readonly space: Space
@@ -22,7 +24,10 @@ export type Report =
       readonly found: Comparison
       readonly durable: boolean
     }
-  /** The peer's durable vector, which moves the cut (replica/cut.ts). `news`: the part that this report added. */
+  /**
+   * The peer's durable vector, which advances the stable frontier (replica/cut.ts). `news`: the dots that this report
+   * added.
+   */
   | {
       readonly kind: 'stored'
       readonly space: Space
@@ -44,10 +49,10 @@ export interface SessionReport {
   readonly deltasOut: number
   readonly cellsIn: number
   readonly cellsOut: number
-  /** Bytes of deltas and cells, without the envelope. */
+  /** Bytes of deltas and cells, excluding framing. */
   readonly bytesIn: number
   readonly bytesOut: number
-  /** How often this side waited for an answer. */
+  /** How many times this side waited for a response. */
   readonly roundTrips: number
   readonly tookMs: number
 }
@@ -60,18 +65,21 @@ export type SyncEvent =
       readonly what: string
       readonly keys: readonly string[]
     }
-  /** Two histories of one origin. Reported when found, unless it is settled at once, and when settled here. */
+  /**
+   * One origin has two histories. Reported on detection, unless it is resolved immediately, and when it is resolved on
+   * this node.
+   */
   | {
       readonly kind: 'fork'
       readonly space: Space
       readonly peer: NodeId
       readonly origin: OriginId
       /**
-       * The histories are equal below this sequence, as far as is known. Before the fork is settled, this is only where it was
-       * noticed.
+       * The histories are equal below this sequence number, as far as is known. Until the fork is resolved, this is
+       * only where it was detected.
        */
       readonly seq: number
-      /** The last chain hashes of the two histories. `loser` is undefined if nothing here ever knew the losing history. */
+      /** The last chain hashes of the two histories. `loser` is undefined if this node never saw the losing history. */
       readonly winner: Uint8Array
       readonly loser: Uint8Array | undefined
       readonly settled: boolean
@@ -87,98 +95,108 @@ export type SyncOutput =
   | { readonly kind: 'event'; readonly event: SyncEvent }
   | { readonly kind: 'fault'; readonly from: NodeId; readonly code: string; readonly what: string }
 
-export interface Shared {
+export interface SyncContext {
   readonly node: NodeId
   readonly replica: Replica
   readonly random: Prng
-  readonly bounds: Bounds
+  readonly bounds: SyncLimits
   readonly backoff: PeerBackoff
   readonly outputs: SyncOutput[]
-  /** Exchanges that are under way, with all peers. They advance when a batch is stored. */
+  /** The active exchanges with all peers. They advance when a batch is stored. */
   readonly underWay: Set<{ readonly isSending: boolean; readonly awaitsStore: boolean; stored(nowMs: number): void }>
   /** Bytes of deltas sent to each peer since its link last drained, over all spaces. */
   readonly undrained: Map<NodeId, number>
-  /** The wall clock, by which writes are stamped and merged. The clock of the timers may run ahead of it. */
+  /** Returns the wall-clock time, which is used to timestamp and merge writes. The timer clock may run ahead of it. */
   wall(nowMs: number): number
 }
 
-/** Sizes and times. Tests make them tiny. */
-export const usualBounds = {
-  /** Between two greeting rounds. About a second, by design. */
+/** Default sizes and intervals; tests shrink them. Untuned unless a measurement is given. */
+export const defaultSyncLimits = {
+  /** Interval between digest rounds. About a second, by design. */
   roundMs: 1000,
-  /** How often a peer is greeted about a space in which nothing changes. With a thousand spaces, more often is a noticeable load. */
-  settledMs: 120_000,
-  /** Peers that a round greets. */
-  roundPeers: 1,
   /**
-   * Quiet time after a burst of changes before a greeting about it. A guess: ten times the round trip of a busy LAN.
+   * Interval between digests to a peer for a quiescent space. With a thousand spaces, a shorter interval is a
+   * noticeable load.
    */
+  settledMs: 120_000,
+  /** Number of peers that receive digests in each round. */
+  roundPeers: 1,
+  /** Quiet period after a burst of changes before a digest is sent: ten times the round trip of a busy LAN. */
   burstMs: 100,
-  /** About how many nodes of the fleet greet a peer after a burst. A guess: more than one, since one may be cut off. */
+  /**
+   * Approximate number of nodes in the fleet that send a digest after a burst. More than one, since one may be
+   * partitioned.
+   */
   burstGreeters: 2,
-  /** Between two exchanges of vectors with one peer about one space. A guess. */
+  /** Minimum interval between vector exchanges with one peer for one space. */
   pauseMs: 300,
   /**
-   * First timeout of a request for deltas. It doubles with each timeout in a row, up to `lateMs`. Measured: with 10 s
-   * from the start, one lost answer kept all other peers waiting for ten rounds.
+   * Initial timeout of a delta request. It doubles with each consecutive timeout, up to `lateMs`. Measured: with an
+   * initial 10 s, one lost response kept all other peers waiting for ten rounds.
    */
   answerMs: 1000,
-  /** Timeout of a session in which nothing moves. A guess: several round trips of the worst link. */
+  /** Timeout of a session that makes no progress: several round trips of the worst link. */
   lateMs: 10_000,
-  /** How long a peer may read a space before it answers, while it sends keepalives. A guess: ten million cells. */
+  /**
+   * How long a peer may scan a space before it responds, provided that it sends keepalives. Sized for ten million
+   * cells.
+   */
   readMs: 120_000,
-  /** Between two keepalives to a peer that waits while this node reads. A guess: several per `silentMs`. */
+  /** Interval between keepalives to a peer that is waiting for this node's scan: several per `silentMs`. */
   keepaliveMs: 1000,
   /**
-   * First timeout of a peer that offers a snapshot and sends nothing. It doubles each time, up to `maxSilentMs`. A
-   * guess: longer than a pause of a process, a lost packet, or the largest chunk of cells on a link of some 20 kB/s.
+   * Initial timeout for a snapshot sender that sends nothing. It doubles each time, up to `maxSilentMs`. Meant to
+   * outlast a process pause, a lost packet, or the largest chunk of cells on a link of about 20 kB/s.
    */
   silentMs: 5000,
   maxSilentMs: 30_000,
-  /** The longest time for which a silent peer is avoided in favour of others. A guess. */
+  /** Maximum time for which an unresponsive peer is avoided in favour of others. */
   maxBackoffMs: 300_000,
-  /** Bytes of deltas or cells in flight without an acknowledgement. 256 KiB to 1 MiB are usual. */
+  /** Maximum unacknowledged bytes of deltas or cells in flight. Typical values are 256 KiB to 1 MiB. */
   windowBytes: 262_144,
   /**
-   * Bytes of deltas sent to one peer, over all spaces, before its link has drained. Otherwise a peer that lacks much of
-   * hundreds of spaces would be sent a window of each at once, and be taken for one that does not read. A guess: an eighth of
-   * what may wait on a link.
+   * Maximum bytes of deltas sent to one peer, across all spaces, before its link has drained. Otherwise a peer that is
+   * far behind in hundreds of spaces would be sent a full window of each at once, and be mistaken for one that does not
+   * read. An eighth of what may be queued on a link.
    */
   undrainedBytes: 1_048_576,
   /**
-   * Bytes of deltas in one frame, not counting the last delta. A guess: with the largest delta it still fits a
+   * Maximum bytes of deltas in one frame, not counting the last delta. Even with the largest delta, the frame fits in a
    * packet.
    */
   chunkBytes: 32_768,
   /**
-   * While more bytes than this wait for the disk, peers are not asked for deltas. A guess: some tenths of a second of
-   * writing.
+   * Peers get no credit for deltas while more than this many bytes are waiting for the disk: a few tenths of a second
+   * of writing.
    */
   unstoredBytes: 2_097_152,
-  /** After waiting this long, a peer is asked for more nevertheless, if there is room for it. A guess. */
+  /** After waiting this long, a peer gets credit anyway, provided that the limit on uncommitted bytes allows it. */
   unstoredMs: 1000,
-  /** Bytes of cells in one frame. A guess: a quarter of the window keeps the link busy. */
+  /** Bytes of cells in one frame. A quarter of the window keeps the link busy. */
   cellBytes: 65_536,
-  /** An empty space takes cells instead of deltas if the peer holds more siblings than this. A guess. */
+  /** An empty replica requests a snapshot instead of deltas if the peer has more siblings than this. */
   newcomerSiblings: 1000,
-  /** The same if the peer would have to send a longer log. With a thousand writers, it takes forty times the bytes of the cells. */
+  /**
+   * An empty replica also gets a snapshot if the peer's log is larger than this. With a thousand writers, the log takes
+   * forty times the bytes of the cells.
+   */
   newcomerLogBytes: 1_048_576,
-  /** Entries folded in per step, so that steps stay short. A guess. */
+  /** Snapshot entries applied per step, so that steps stay short. */
   foldEntries: 1000,
-  /** Peers that are sent cells at the same time. A guess. */
+  /** Maximum number of snapshots sent concurrently. */
   offers: 4,
-  /** Between two snapshots of a space for one peer, since each reads the whole space. A guess. */
+  /** Minimum interval between snapshots of a space for one peer, since each scans the whole space. */
   offerPauseMs: 1000,
-  /** Between two times that a space is read because a peer's cells differ at the same context. A guess. */
+  /** Minimum interval between scans of a space triggered by a peer with the same context but different cells. */
   disputeMs: 10_000,
-  /** Between two `stored` frames to a peer. A guess. */
+  /** Minimum interval between `stored` frames to a peer. */
   storedMs: 5000,
 }
 
-export type Bounds = Readonly<typeof usualBounds>
+export type SyncLimits = Readonly<typeof defaultSyncLimits>
 
-/** Counts for a session's report. */
-export class Tally {
+/** Accumulates the counters for a session's report. */
+export class SessionStats {
   deltasIn: number = 0
   deltasOut: number = 0
   cellsIn: number = 0

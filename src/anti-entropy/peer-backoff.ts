@@ -1,8 +1,8 @@
 /**
- * Backoff for peers that did not answer in time, per space. Such a peer gets a longer timeout next time, since it may
- * only be slow. It is also avoided for a while if other peers hold the space, since it may be dead or silent on
- * purpose. Both times grow with every failure in a row. The second grows faster, so a peer that is silent on purpose
- * holds a space up less and less.
+ * Per-space backoff for peers that did not respond in time. Such a peer gets a longer timeout next time, since it may
+ * only be slow. If other peers replicate the space, it is also avoided for a while, since it may be dead or stalling
+ * deliberately. Both periods grow with each consecutive failure. The second grows faster, so a stalling peer blocks a
+ * space for an ever smaller share of the time.
  */
 import { limits } from '../base/limits.ts'
 import type { NodeId, SpaceId } from '../wire/frame.ts'
@@ -14,26 +14,26 @@ interface Failure {
 
 export class PeerBackoff {
   readonly #maxMs: number
-  /** The failures by peer and space, the oldest first. */
+  /** Failures by peer and space, oldest first. */
   readonly #failures = new Map<string, Failure>()
 
   constructor(maxMs: number) {
     this.#maxMs = maxMs
   }
 
-  /** A request to the peer timed out after `waitedMs`. */
+  /** Records that a request to the peer timed out after `waitedMs`. */
   failed(node: NodeId, space: SpaceId, waitedMs: number, nowMs: number): void {
     const key = node + space
     const failures = this.failures(node, space) + 1
     const backoffMs = Math.min(this.#maxMs, waitedMs * 2 ** failures)
     this.#failures.delete(key)
     this.#failures.set(key, { failures, untilMs: nowMs + backoffMs })
-    // A peer can make up node ids at no cost, so drop the oldest.
+    // A peer can invent node ids at no cost, so bound the map by evicting the oldest entry.
     const [oldest] = this.#failures.keys()
     if (this.#failures.size > limits.silences && oldest !== undefined) this.#failures.delete(oldest)
   }
 
-  /** The peer answered. One answer does not make up for several failures. */
+  /** Records a response from the peer. Each response cancels only one failure. */
   answered(node: NodeId, space: SpaceId): void {
     const key = node + space
     const failures = this.failures(node, space) - 1
@@ -41,7 +41,7 @@ export class PeerBackoff {
     else this.#failures.set(key, { failures, untilMs: -Infinity })
   }
 
-  /** How many requests to the peer have timed out, less its answers since. */
+  /** Returns the number of requests to the peer that timed out, minus its responses since. */
   failures(node: NodeId, space: SpaceId): number {
     return this.#failures.get(node + space)?.failures ?? 0
   }

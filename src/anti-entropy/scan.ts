@@ -1,48 +1,48 @@
 /**
- * One pass over the rows of a space, from one snapshot of the store. The driver brings pages on request. A visitor
- * turns the entries into sums of the tree, a sketch, cells for a peer, or a list of keys.
+ * A scan is one pass over the rows of a space, from a single store snapshot. The driver delivers pages on request. A
+ * visitor turns the entries into Merkle tree sums, cells for a peer, or a list of keys.
  *
- * Entries are decoded from the rows of the snapshot and never taken from the cache, because a scan checks what is on
- * the disk.
+ * Entries are always decoded from the snapshot's rows, never taken from the cache, because a scan verifies what is on
+ * disk.
  */
 import type { Row, RowReader } from '../base/rows.ts'
 import { utf8Length } from '../base/bytes.ts'
 import type { Path, Sibling, Siblings, TypeId } from '../crdt/merge-cell.ts'
 import type { OriginId, ReadonlyVector, Vector } from '../crdt/dot.ts'
 import { encodeSnapshot } from '../crdt/snapshot.ts'
-import type { Buckets } from '../replica/adoption.ts'
+import type { LeafRanges } from '../replica/adoption.ts'
 import { StoredEntry } from '../replica/entry.ts'
 import { entryKeyOf } from '../replica/row-keys.ts'
 import type { Space } from '../replica/space.ts'
-import { addDigest, digest, keyHash, leafCount, type Sum } from '../replica/tree.ts'
+import { addDigest, digestSibling, keyHash, leafCount, type Sum } from '../replica/tree.ts'
 import type { SyncOutput } from './output.ts'
 
 /** Receives the entries of a scan in key order. */
 interface Visitor {
   entry(entry: StoredEntry): void
-  /** A page has been read. `done`: it was the last one. */
+  /** Called after each page. `done` is true for the last one. */
   page(done: boolean, nowMs: number): void
-  /** The visitor asks for each page with `more`. Otherwise the next one follows at once. */
+  /** The visitor requests each page with `more`. Otherwise the next page is requested automatically. */
   readonly isPaced?: true
-  /** The scan ended early because rows are damaged. */
-  failed(why: string): void
+  /** Called if the scan ends early because rows are corrupt. */
+  failed(reason: string): void
 }
 
-interface Running {
+interface ActiveScan {
   readonly space: Space
   readonly visitor: Visitor
 }
 
 export class Scans {
   readonly #outputs: SyncOutput[]
-  readonly #running = new Map<number, Running>()
+  readonly #running = new Map<number, ActiveScan>()
   #next = 1
 
   constructor(outputs: SyncOutput[]) {
     this.#outputs = outputs
   }
 
-  /** Takes a snapshot of the store now. */
+  /** Starts a scan on a snapshot of the store taken now, and returns its id. */
   start(space: Space, visitor: Visitor): number {
     const scan = this.#next++
     this.#running.set(scan, { space, visitor })
@@ -64,13 +64,13 @@ export class Scans {
     if (running === undefined) return
     const { space, visitor } = running
     const { number, origins, agents } = space
-    const home = { number, rows: snapshot, origins, agents, forget: () => {}, weigh: () => {} }
+    const owner = { number, rows: snapshot, origins, agents, forget: () => {}, weigh: () => {} }
     for (const [key, bytes] of rows) {
       const name = entryKeyOf(key)
-      const entry = new StoredEntry(home, name, keyHash(name))
+      const entry = new StoredEntry(owner, name, keyHash(name))
       try {
         entry.decode(bytes)
-        // Decode every chunk and name now, so that the visitor meets no damage.
+        // Decode every chunk and name now, so that the visitor never encounters corruption.
         entry.siblings()
       } catch (error) {
         return this.fail(scan, `an entry cannot be read: ${error instanceof Error ? error.message : String(error)}`)
@@ -83,27 +83,27 @@ export class Scans {
     if (visitor.isPaced !== true && this.#running.has(scan)) this.more(scan)
   }
 
-  fail(scan: number, why: string): void {
+  fail(scan: number, reason: string): void {
     const running = this.#running.get(scan)
     if (running === undefined) return
     this.end(scan)
-    running.visitor.failed(why)
+    running.visitor.failed(reason)
   }
 }
 
-/** Calls `each` for every sibling of an entry, with its digest in `lanes`. */
-export function eachSibling(entry: StoredEntry, each: (type: TypeId, path: Path, sibling: Sibling) => void): void {
+/** Calls `visit` for every sibling of an entry, with the sibling's digest in `lanes`. */
+export function eachSibling(entry: StoredEntry, visit: (type: TypeId, path: Path, sibling: Sibling) => void): void {
   for (const sibling of entry.siblings()) {
     const { name } = sibling
-    digest(entry.key, name, sibling)
-    each(name.charCodeAt(0), name.slice(1), sibling)
+    digestSibling(entry.key, name, sibling)
+    visit(name.charCodeAt(0), name.slice(1), sibling)
   }
 }
 
 const width = 5
 
-/** The leaves of a tree and its root, recomputed from cells. */
-export class Sums {
+/** The leaves and root of a Merkle tree, recomputed from cells. */
+export class MerkleSums {
   readonly root: Sum = new Uint32Array(width)
   readonly #leaves = new Uint32Array(width * leafCount)
 
@@ -117,29 +117,32 @@ export class Sums {
     return this.#leaves.subarray(width * leaf, width * leaf + width)
   }
 
-  /** The first two lanes of the sums over neighbouring leaves, as a tree-ask carries them. */
-  folded(buckets: number): Uint8Array {
-    const bytes = new Uint8Array(8 * buckets)
+  /**
+   * Sums adjacent leaves into `rangeCount` ranges and returns the first two lanes of each, as a `tree-ask` frame
+   * carries them.
+   */
+  folded(rangeCount: number): Uint8Array {
+    const bytes = new Uint8Array(8 * rangeCount)
     const view = new DataView(bytes.buffer)
-    const each = leafCount / buckets
-    for (let bucket = 0; bucket < buckets; bucket++) {
+    const leavesPerRange = leafCount / rangeCount
+    for (let range = 0; range < rangeCount; range++) {
       let high = 0
       let low = 0
-      for (let leaf = bucket * each; leaf < (bucket + 1) * each; leaf++) {
+      for (let leaf = range * leavesPerRange; leaf < (range + 1) * leavesPerRange; leaf++) {
         high = (high + (this.#leaves[width * leaf] as number)) >>> 0
         low = (low + (this.#leaves[width * leaf + 1] as number)) >>> 0
       }
-      view.setUint32(8 * bucket, high)
-      view.setUint32(8 * bucket + 4, low)
+      view.setUint32(8 * range, high)
+      view.setUint32(8 * range + 4, low)
     }
     return bytes
   }
 
-  /** The sum over all leaves in those buckets. */
-  within(buckets: Buckets): Sum {
+  /** Returns the sum of all leaves in the given ranges. */
+  within(ranges: LeafRanges): Sum {
     const sum = new Uint32Array(width)
     for (let leaf = 0; leaf < leafCount; leaf++) {
-      if (buckets.has(leaf))
+      if (ranges.has(leaf))
         for (let i = 0; i < width; i++) sum[i] = (sum[i] as number) + (this.#leaves[width * leaf + i] as number)
     }
     return sum
@@ -147,21 +150,21 @@ export class Sums {
 }
 
 /**
- * How many buckets to compare, so that each has some cells. A guess: with fewer cells in each, the sums cost more
- * than the cells; with more, the cells do.
+ * Returns how many leaf ranges to compare, so that each holds a few cells. With fewer cells per range, the sums cost
+ * more than the cells; with more, the cells dominate. Untuned.
  */
-export function bucketsFor(siblings: number): number {
+export function leafRangeCount(siblings: number): number {
   return siblings <= 2048 ? 256 : siblings <= 131_072 ? 4096 : leafCount
 }
 
-/** The buckets whose sums differ, as the bits of a tree-offer. */
-export function differingBuckets(mine: Uint8Array, theirs: Uint8Array): Uint8Array {
-  const buckets = mine.length / 8
-  const bits = new Uint8Array(buckets / 8)
-  for (let bucket = 0; bucket < buckets; bucket++) {
-    for (let i = 8 * bucket; i < 8 * bucket + 8; i++) {
+/** Returns the leaf ranges whose sums differ, as the bitmap of a `tree-offer` frame. */
+export function differingRanges(mine: Uint8Array, theirs: Uint8Array): Uint8Array {
+  const rangeCount = mine.length / 8
+  const bits = new Uint8Array(rangeCount / 8)
+  for (let range = 0; range < rangeCount; range++) {
+    for (let i = 8 * range; i < 8 * range + 8; i++) {
       if (mine[i] === theirs[i]) continue
-      bits[bucket >> 3] = (bits[bucket >> 3] as number) | (1 << (bucket & 7))
+      bits[range >> 3] = (bits[range >> 3] as number) | (1 << (range & 7))
       break
     }
   }
@@ -170,8 +173,8 @@ export function differingBuckets(mine: Uint8Array, theirs: Uint8Array): Uint8Arr
 
 type CellRow = [key: string, type: TypeId, path: Path, siblings: Siblings]
 
-/** Packs siblings, in the order of a snapshot, into chunks of about `maxBytes`. */
-export class Packer {
+/** Packs siblings, in snapshot order, into chunks of about `maxBytes`. */
+export class CellPacker {
   readonly #vector: ReadonlyVector
   readonly #maxBytes: number
   #rows: CellRow[] = []
@@ -189,7 +192,7 @@ export class Packer {
   add(key: string, type: TypeId, path: Path, sibling: Sibling): void {
     const last = this.#rows.at(-1)
     const sameKey = last?.[0] === key
-    // An upper bound: a prefix shared with the previous row is left out.
+    // An upper bound, since the encoding omits any prefix shared with the previous row.
     let sizeBytes = 28 + (sameKey ? 0 : utf8Length(key) + 6) + path.length + sibling.value.length
     if (!this.#origins.has(sibling.origin)) sizeBytes += 27
     if (!this.#agents.has(sibling.agent)) sizeBytes += utf8Length(sibling.agent) + 5

@@ -1,7 +1,7 @@
 /**
- * Waits until the store holds a space exactly as memory had it at one moment, and passes on the vector and root of
- * that moment. They belong to a snapshot of the store taken right then. Every batch has such a moment, even while the
- * space is written to all the time.
+ * Waits until the store holds a space exactly as it was in memory at some instant, then passes on the version vector
+ * and Merkle root of that instant. They describe a store snapshot taken in the callback. Every batch provides such an
+ * instant, even under continuous writes.
  */
 import type { SpaceState } from '../replica/adoption.ts'
 import type { Replica } from '../replica/replica.ts'
@@ -15,13 +15,13 @@ export class StoredStates {
     this.#replica = replica
   }
 
-  /** Calls `then` as soon as it may start a scan: now, or when a batch is stored. */
-  next(space: Space, then: (stored: SpaceState) => void): void {
-    if (this.#replica.isStored(space)) return then(space.state())
+  /** Calls `callback` as soon as it may start a scan: immediately, or when a batch has been stored. */
+  next(space: Space, callback: (stored: SpaceState) => void): void {
+    if (this.#replica.isStored(space)) return callback(space.state())
     space.imprint ??= { state: undefined, isStored: false }
     const waiting = this.#waiting.get(space)
-    if (waiting === undefined) this.#waiting.set(space, [then])
-    else waiting.push(then)
+    if (waiting === undefined) this.#waiting.set(space, [callback])
+    else waiting.push(callback)
   }
 
   stored(): void {
@@ -31,7 +31,7 @@ export class StoredStates {
       if (stored === undefined && !this.#replica.isStored(space)) continue
       space.imprint = undefined
       this.#waiting.delete(space)
-      for (const then of waiting) then(stored ?? space.state())
+      for (const callback of waiting) callback(stored ?? space.state())
     }
   }
 }

@@ -1,13 +1,13 @@
-/** Planned events, soonest first. Events at the same time run in the order in which they were planned. */
+/** A binary min-heap of scheduled events. Events with the same time run in the order in which they were scheduled. */
 
-interface Planned {
+interface ScheduledEvent {
   readonly at: number
   readonly order: number
   readonly run: () => void
 }
 
 export class Agenda {
-  readonly #heap: Planned[] = []
+  readonly #heap: ScheduledEvent[] = []
   #order = 0
 
   get size(): number {
@@ -21,39 +21,43 @@ export class Agenda {
 
   plan(at: number, run: () => void): void {
     const heap = this.#heap
-    const one = { at, order: this.#order++, run }
-    let place = heap.length
-    heap.push(one)
-    while (place > 0) {
-      const above = (place - 1) >> 1
-      const parent = heap[above] as Planned
-      if (isBefore(parent, one)) break
-      heap[place] = parent
-      place = above
+    const event = { at, order: this.#order++, run }
+    let index = heap.length
+    heap.push(event)
+    while (index > 0) {
+      const parentIndex = (index - 1) >> 1
+      const parent = heap[parentIndex] as ScheduledEvent
+      if (isBefore(parent, event)) break
+      heap[index] = parent
+      index = parentIndex
     }
-    heap[place] = one
+    heap[index] = event
   }
 
-  next(): Planned | undefined {
+  next(): ScheduledEvent | undefined {
     const heap = this.#heap
     const first = heap[0]
     const last = heap.pop()
     if (first === undefined || last === undefined || heap.length === 0) return first
-    let place = 0
+    let index = 0
     for (;;) {
-      let below = 2 * place + 1
-      if (below >= heap.length) break
-      if (below + 1 < heap.length && isBefore(heap[below + 1] as Planned, heap[below] as Planned)) below++
-      const child = heap[below] as Planned
+      let childIndex = 2 * index + 1
+      if (childIndex >= heap.length) break
+      if (
+        childIndex + 1 < heap.length &&
+        isBefore(heap[childIndex + 1] as ScheduledEvent, heap[childIndex] as ScheduledEvent)
+      )
+        childIndex++
+      const child = heap[childIndex] as ScheduledEvent
       if (isBefore(last, child)) break
-      heap[place] = child
-      place = below
+      heap[index] = child
+      index = childIndex
     }
-    heap[place] = last
+    heap[index] = last
     return first
   }
 }
 
-function isBefore(a: Planned, b: Planned): boolean {
+function isBefore(a: ScheduledEvent, b: ScheduledEvent): boolean {
   return a.at < b.at || (a.at === b.at && a.order < b.order)
 }

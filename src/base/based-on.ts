@@ -1,4 +1,4 @@
-/** The write setting `basedOn`, as the node and its clients validate it. crdt/basis.ts applies it. */
+/** Validation of the `basedOn` write option, shared by the node and its clients. crdt/basis.ts applies the option. */
 import { SkeinError } from './errors.ts'
 import { limits } from './limits.ts'
 
@@ -13,7 +13,10 @@ const dotPattern = /^[0-9a-f]{32}-[1-9a-z][0-9a-z]{0,9}$/
 /** Characters of one dot in a version, with its separator. */
 const maxDotLength = 45
 
-/** Splits the version of a read, which may be in the quotes of an ETag. Throws `invalid_token` for anything else. */
+/**
+ * Splits the version returned by a read, optionally quoted as an ETag, into its dots and digest. Throws `invalid_token`
+ * for any other input.
+ */
 export function splitBasedOn(version: unknown): { readonly dots: string; readonly digest: string } {
   if (typeof version !== 'string' || version.length > maxDotLength * limits.frameOrigins) throw invalidVersion(version)
   const text = /^(?:W\/)?"(.*)"$/.exec(version)?.[1] ?? version
@@ -31,8 +34,8 @@ export function splitBasedOn(version: unknown): { readonly dots: string; readonl
 }
 
 function invalidVersion(version: unknown, reason?: string): SkeinError {
-  const shown = typeof version === 'string' ? JSON.stringify(version.slice(0, 100)) : typeof version
-  const message = `basedOn must be the version of a read, not ${shown}${reason === undefined ? '' : `: ${reason}`}`
+  const description = typeof version === 'string' ? JSON.stringify(version.slice(0, 100)) : typeof version
+  const message = `basedOn must be the version of a read, not ${description}${reason === undefined ? '' : `: ${reason}`}`
   return new SkeinError('invalid_token', message, { argument: 'basedOn' })
 }
 

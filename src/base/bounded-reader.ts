@@ -1,32 +1,33 @@
 /**
- * Reads bytes in the formats of others: Yjs updates, Automerge changes and the files of LevelDB. Each length and count is compared with the
- * bytes that are left, so no bytes can make a reader allocate memory for data that is not there.
+ * A bounds-checked reader for third-party formats: Yjs updates, Automerge changes and LevelDB files. Every length and
+ * count is checked against the remaining bytes, so no input can make a reader allocate memory for data that is not
+ * there.
  */
 import { binaryString, isAscii } from './bytes.ts'
 
-export interface RefusedBytes {
+export interface RejectedBytes {
   readonly refused: string
 }
 
-/** A single object, because a stack trace costs more than most checks. */
-const stop = new Error('refused')
+/** Preallocated, because capturing a stack trace costs more than most checks. */
+const rejection = new Error('refused')
 
-export function refuse(reason: string): never {
-  stop.message = reason
-  throw stop
+export function rejectBytes(reason: string): never {
+  rejection.message = reason
+  throw rejection
 }
 
-/** The result of a check, or the reason for which it refused the bytes. */
-export function unlessRefused<T>(check: () => T): T | RefusedBytes {
+/** Runs `check` and returns its result, or the reason why it rejected the bytes. */
+export function catchRejection<T>(check: () => T): T | RejectedBytes {
   try {
     return check()
   } catch (error) {
-    if (error !== stop) throw error
-    return { refused: stop.message }
+    if (error !== rejection) throw error
+    return { refused: rejection.message }
   }
 }
 
-/** Like both libraries: throws on invalid UTF-8, and keeps a byte order mark. */
+/** Like Yjs and Automerge, throws on invalid UTF-8 and preserves a byte order mark. */
 const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 
 export class BoundedReader {
@@ -45,11 +46,11 @@ export class BoundedReader {
   }
 
   byte(): number {
-    if (this.at >= this.end) refuse('cut short')
+    if (this.at >= this.end) rejectBytes('cut short')
     return this.bytes[this.at++] as number
   }
 
-  /** LEB128, as all these formats write numbers. */
+  /** Reads an unsigned LEB128 integer, the number encoding of all these formats. */
   uint(): number {
     let value = this.byte()
     if (value < 0x80) return value
@@ -57,20 +58,20 @@ export class BoundedReader {
     for (let scale = 0x80; ; scale *= 0x80) {
       const byte = this.byte()
       value += (byte & 0x7f) * scale
-      if (value > Number.MAX_SAFE_INTEGER || scale > 2 ** 49) refuse('a number beyond 2^53')
+      if (value > Number.MAX_SAFE_INTEGER || scale > 2 ** 49) rejectBytes('a number beyond 2^53')
       if (byte < 0x80) return value
     }
   }
 
-  /** A count of items that take at least `itemBytes` each. */
+  /** Reads a count of items that take at least `itemBytes` each. */
   count(itemBytes: number = 1): number {
     const count = this.uint()
-    if (count * itemBytes > this.end - this.at) refuse('a count beyond the end')
+    if (count * itemBytes > this.end - this.at) rejectBytes('a count beyond the end')
     return count
   }
 
   view(length: number): Uint8Array {
-    if (length > this.end - this.at) refuse('a length beyond the end')
+    if (length > this.end - this.at) rejectBytes('a length beyond the end')
     this.at += length
     return this.bytes.subarray(this.at - length, this.at)
   }
@@ -82,7 +83,7 @@ export class BoundedReader {
     try {
       return decoder.decode(bytes)
     } catch {
-      return refuse('a string that is not UTF-8')
+      return rejectBytes('a string that is not UTF-8')
     }
   }
 }

@@ -59,19 +59,19 @@ export function equalBytes(a: Uint8Array, b: Uint8Array): boolean {
   return true
 }
 
-export function joined(parts: readonly Uint8Array[]): Uint8Array<ArrayBuffer> {
+export function concatBytes(parts: readonly Uint8Array[]): Uint8Array<ArrayBuffer> {
   let length = 0
   for (const part of parts) length += part.length
-  const whole = new Uint8Array(length)
+  const result = new Uint8Array(length)
   let at = 0
   for (const part of parts) {
-    whole.set(part, at)
+    result.set(part, at)
     at += part.length
   }
-  return whole
+  return result
 }
 
-/** Bytes as a string of code units 0 to 255. As a map key, it sorts in the order of the bytes. */
+/** Converts bytes to a string of code units 0 to 255, which sorts in byte order when used as a map key. */
 export function binaryString(bytes: Uint8Array, start: number = 0, end: number = bytes.length): string {
   let text = ''
   let at = start
@@ -86,7 +86,7 @@ export function binaryString(bytes: Uint8Array, start: number = 0, end: number =
   return text + units(bytes, at, end - at)
 }
 
-/** Up to eight units in one call. Concatenating them one by one would create a string for each. */
+/** Converts up to eight bytes in one call. Concatenating them one by one would allocate a string for each. */
 function units(bytes: Uint8Array, at: number, count: number): string {
   const a = bytes[at] as number
   const b = bytes[at + 1] as number
@@ -125,38 +125,38 @@ export function isAscii(bytes: Uint8Array, start: number, end: number): boolean 
 }
 
 /**
- * A cache of short names. It usually returns the same string object for the same bytes, which makes comparing equal names fast. Each
- * slot holds one name, and the next name with the same slot replaces it.
+ * A direct-mapped cache of short names. It usually returns the same string object for the same bytes, which makes
+ * comparing equal names fast. A name evicts the previous occupant of its slot.
  */
-class Interned {
+class StringInterner {
   readonly #texts: string[] = Array.from({ length: 256 }, () => '')
   /** For each slot, the `text` that `prefixed` built its name from. */
   readonly #tails: (string | undefined)[] = Array.from({ length: 256 }, () => undefined)
 
-  /** The bytes as a binary string. */
+  /** Returns the bytes as a binary string. */
   of(bytes: Uint8Array, start: number, end: number): string {
     const length = end - start
     if (length === 0 || length > 32) return binaryString(bytes, start, end)
     const slot = slotOf(length, bytes[end - 1] as number)
-    const known = this.#texts[slot] as string
-    if (known.length === length) {
+    const cached = this.#texts[slot] as string
+    if (cached.length === length) {
       let i = 0
-      while (i < length && known.charCodeAt(i) === bytes[start + i]) i++
-      if (i === length) return known
+      while (i < length && cached.charCodeAt(i) === bytes[start + i]) i++
+      if (i === length) return cached
     }
     this.#tails[slot] = undefined
     return (this.#texts[slot] = binaryString(bytes, start, end))
   }
 
-  /** `text` with a code unit in front. */
+  /** Returns `text` prefixed with one code unit. */
   prefixed(unit: number, text: string): string {
     const length = text.length + 1
     if (length > 32) return String.fromCharCode(unit) + text
     const slot = slotOf(length, text.charCodeAt(length - 2))
-    const known = this.#texts[slot] as string
-    if (this.#tails[slot] === text && known.charCodeAt(0) === unit) return known
+    const cached = this.#texts[slot] as string
+    if (this.#tails[slot] === text && cached.charCodeAt(0) === unit) return cached
     this.#tails[slot] = text
-    if (known.length === length && known.charCodeAt(0) === unit && known.endsWith(text)) return known
+    if (cached.length === length && cached.charCodeAt(0) === unit && cached.endsWith(text)) return cached
     return (this.#texts[slot] = String.fromCharCode(unit) + text)
   }
 }
@@ -165,7 +165,7 @@ function slotOf(length: number, last: number): number {
   return (length * 37 + last) & 0xff
 }
 
-export const interned: Interned = /* @__PURE__ */ new Interned()
+export const interned: StringInterner = /* @__PURE__ */ new StringInterner()
 
 export function fromBinaryString(text: string): Uint8Array {
   const bytes = new Uint8Array(text.length)
@@ -186,31 +186,31 @@ export function toHex(bytes: Uint8Array, start: number = 0, end: number = bytes.
   return text
 }
 
-const mostIdBytes = 16
+const maxIdBytes = 16
 const idSlots = 4096
-const bytesOfIds = new Uint8Array(mostIdBytes * idSlots)
+const bytesOfIds = new Uint8Array(maxIdBytes * idSlots)
 const textsOfIds: string[] = /* @__PURE__ */ Array.from({ length: idSlots }, () => '')
 
 /**
- * The hexadecimal digits of an id of up to 16 bytes. Like `interned`, it usually returns the same string object for the same bytes.
- * This saves building the string, and hashing it again in a map.
+ * Returns an id of up to 16 bytes in hexadecimal. Like `interned`, it usually returns the same string object for the
+ * same bytes, which avoids rebuilding the string and rehashing it in maps.
  */
 export function idText(bytes: Uint8Array, start: number, end: number): string {
   const length = end - start
   // The last bytes of an id are random or a counter, so they spread well over the slots.
   const slot = ((bytes[end - 1] as number) | ((bytes[end - 2] as number) << 8)) & (idSlots - 1)
-  const known = textsOfIds[slot] as string
-  const at = mostIdBytes * slot
-  if (known.length === 2 * length) {
+  const cached = textsOfIds[slot] as string
+  const at = maxIdBytes * slot
+  if (cached.length === 2 * length) {
     let i = 0
     while (i < length && bytesOfIds[at + i] === bytes[start + i]) i++
-    if (i === length) return known
+    if (i === length) return cached
   }
   for (let i = 0; i < length; i++) bytesOfIds[at + i] = bytes[start + i] as number
   return (textsOfIds[slot] = toHex(bytes, start, end))
 }
 
-/** The eight hexadecimal digits of a word, in one call. Concatenating them would create a string for each. */
+/** Formats a word as eight hexadecimal digits in one call. Concatenation would allocate a string for each digit. */
 export function hexOfWord(word: number): string {
   return String.fromCharCode(
     digitOf(word >>> 28),
@@ -226,7 +226,7 @@ export function hexOfWord(word: number): string {
 
 const digits = Uint8Array.from('0123456789abcdef', (digit) => digit.charCodeAt(0))
 
-/** The character code of the lowest four bits. */
+/** Returns the character code of the hexadecimal digit for the lowest four bits. */
 function digitOf(word: number): number {
   return digits[word & 0x0f] as number
 }

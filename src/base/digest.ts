@@ -1,11 +1,11 @@
 import { hexOfWord } from './bytes.ts'
 import { hash128, lanes } from './hash.ts'
-import { showValue } from './msgpack.ts'
+import { withEncodedValue } from './msgpack.ts'
 import type { Value } from './value.ts'
 
-/** 32 hexadecimal digits that name a value, the same everywhere. */
+/** Returns a 128-bit hash of a value as 32 hexadecimal digits. The result is the same on every node. */
 export function digestOf(value: Value): string {
-  return showValue(value, digestOfBytes)
+  return withEncodedValue(value, digestOfBytes)
 }
 
 function digestOfBytes(bytes: Uint8Array, start: number, end: number): string {

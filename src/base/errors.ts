@@ -1,14 +1,14 @@
 /**
- * All errors that Skein throws on purpose. Each has a row in docs/reference/errors.md, which is generated from this table. Programming errors
- * are assertions (assert.ts) and have no code.
+ * The registry of all errors that Skein throws deliberately. docs/reference/errors.md is generated from this table.
+ * Programming errors are assertions (assert.ts) and have no code.
  */
 
-interface ErrorFacts {
+interface ErrorInfo {
   /** The cause, in one or two sentences. */
   readonly meaning: string
-  /** What happened to the data. Programs compare this with exactly "unchanged", the default. */
+  /** The effect on the data. Applications compare this with the exact string "unchanged", the default. */
   readonly state: string
-  /** Whether the same call may succeed later. By default it may not. */
+  /** Whether the same call may succeed later. Defaults to false. */
   readonly retry: boolean
   /** What the user should do. */
   readonly action: string
@@ -432,15 +432,15 @@ const rows = {
 
 export type ErrorCode = keyof typeof rows
 
-export const errorTable: Readonly<Record<ErrorCode, ErrorFacts>> = Object.fromEntries(
+export const errorTable: Readonly<Record<ErrorCode, ErrorInfo>> = Object.fromEntries(
   Object.entries(rows).map(([code, row]) => [code, { state: 'unchanged', retry: false, ...row }]),
-) as Record<ErrorCode, ErrorFacts>
+) as Record<ErrorCode, ErrorInfo>
 
-/** An error that Skein throws on purpose. `code` is stable; the message is for people. */
+/** An error that Skein throws deliberately. `code` is stable; the message is for humans. */
 export class SkeinError extends Error {
   override readonly name: string = 'SkeinError'
   readonly code: ErrorCode
-  /** Details for programs, such as the path, the limit or the range. */
+  /** Machine-readable details, such as the path, the limit or the range. */
   readonly details: Readonly<Record<string, unknown>>
 
   constructor(code: ErrorCode, message: string, details: Readonly<Record<string, unknown>> = {}, cause?: unknown) {
@@ -449,20 +449,20 @@ export class SkeinError extends Error {
     this.details = details
   }
 
-  /** Each package of Skein has a copy of this class, and one program can use two of them. */
+  /** Matches by name, because each Skein package has its own copy of this class and an application may load several. */
   static override [Symbol.hasInstance](value: unknown): value is SkeinError {
     return value instanceof Error && value.name === 'SkeinError'
   }
 
   get retryable(): boolean {
-    return this.#facts.retry
+    return this.#info.retry
   }
 
   get hint(): string {
-    return this.#facts.action
+    return this.#info.action
   }
 
-  get #facts(): ErrorFacts {
+  get #info(): ErrorInfo {
     return errorTable[this.code]
   }
 }

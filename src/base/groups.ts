@@ -1,20 +1,20 @@
-/** Many changes go in several requests. */
+/** Splits a large set of changes into request-sized batches. */
 
-/** In one request. With three bytes for each character, it stays below `limits.deltaBytes`. */
-const changesAtOnce = 500
-const charactersAtOnce = 250_000
+/** Limits per request. Even at three bytes per character, a request stays below `limits.deltaBytes`. */
+const maxChangesPerRequest = 500
+const maxCharactersPerRequest = 250_000
 
-export function groupsOf<T>(changes: Iterable<T>): T[][] {
+export function splitIntoRequests<T>(changes: Iterable<T>): T[][] {
   const groups: T[][] = []
   let characters = Infinity
-  for (const one of changes) {
-    const length = JSON.stringify(one).length
+  for (const change of changes) {
+    const length = JSON.stringify(change).length
     characters += length
-    if (characters > charactersAtOnce || groups.at(-1)?.length === changesAtOnce) {
+    if (characters > maxCharactersPerRequest || groups.at(-1)?.length === maxChangesPerRequest) {
       groups.push([])
       characters = length
     }
-    groups.at(-1)?.push(one)
+    groups.at(-1)?.push(change)
   }
   return groups
 }

@@ -1,6 +1,7 @@
 /**
- * MurmurHash3 x86_128 (Austin Appleby, public domain), the digest of cells, chains and rows. It is fast in plain JavaScript. It
- * detects accidents, but not collisions that somebody crafts: see docs/internals/decisions/digest.md.
+ * MurmurHash3 x86_128 (Austin Appleby, public domain), used to hash cells, chains and rows. It is fast in plain
+ * JavaScript. It detects accidental corruption but does not resist crafted collisions; see
+ * docs/internals/decisions/digest.md.
  */
 
 /** The result of hash128: four words, valid until the next call. */
@@ -27,25 +28,26 @@ function word(bytes: Uint8Array, at: number): number {
 }
 
 /**
- * A DataView reads four bytes at once, at any offset. Creating one takes longer than hashing a cell, so two are cached: one for the
- * last array that fills its buffer (usually that of a writer), and one for the last buffer of which a part was hashed.
+ * A DataView reads four bytes at once, at any offset. Creating one takes longer than hashing a cell, so two are cached:
+ * one for the last array that spans its whole buffer (usually a writer's), and one for the last buffer that was hashed
+ * in part.
  */
-let whole: Uint8Array = new Uint8Array(0)
-let wholeView: DataView = new DataView(whole.buffer)
-let part: DataView = wholeView
-let partOf: ArrayBufferLike = whole.buffer
+let fullArray: Uint8Array = new Uint8Array(0)
+let fullView: DataView = new DataView(fullArray.buffer)
+let partialView: DataView = fullView
+let partialBuffer: ArrayBufferLike = fullArray.buffer
 
 function viewOf(bytes: Uint8Array): DataView {
-  if (bytes === whole) return wholeView
+  if (bytes === fullArray) return fullView
   const { buffer } = bytes
-  if (buffer === partOf) return part
+  if (buffer === partialBuffer) return partialView
   const view = new DataView(buffer)
   if (bytes.length === buffer.byteLength) {
-    whole = bytes
-    wholeView = view
+    fullArray = bytes
+    fullView = view
   } else {
-    part = view
-    partOf = buffer
+    partialView = view
+    partialBuffer = buffer
   }
   return view
 }
@@ -135,13 +137,13 @@ export function hash128(
 }
 
 /** One step of MurmurHash3 x86_32. */
-function mixed(h: number, k: number): number {
-  h ^= scrambled(k)
+function mixWord(h: number, k: number): number {
+  h ^= scramble(k)
   h = (h << 13) | (h >>> 19)
   return (Math.imul(h, 5) + 0xe6546b64) | 0
 }
 
-function scrambled(k: number): number {
+function scramble(k: number): number {
   k = Math.imul(k, 0xcc9e2d51)
   return Math.imul((k << 15) | (k >>> 17), 0x1b873593)
 }
@@ -150,20 +152,20 @@ function scrambled(k: number): number {
 export function checksum32(bytes: Uint8Array, start: number, end: number, seed: number): number {
   let h = seed | 0
   let at = start
-  for (const stop = end - 3; at < stop; at += 4) h = mixed(h, word(bytes, at))
+  for (const stop = end - 3; at < stop; at += 4) h = mixWord(h, word(bytes, at))
   let k = 0
   for (let i = end - 1; i >= at; i--) k = (k << 8) | (bytes[i] as number)
-  if (end > at) h ^= scrambled(k)
+  if (end > at) h ^= scramble(k)
   return mix(h ^ (end - start)) >>> 0
 }
 
-/** The same for bytes that already have a DataView, in half the time. */
-export function checksumIn(view: DataView, start: number, end: number, seed: number): number {
+/** Like `checksum32`, but twice as fast for bytes that already have a DataView. */
+export function checksumView(view: DataView, start: number, end: number, seed: number): number {
   let h = seed | 0
   let at = start
-  for (const stop = end - 3; at < stop; at += 4) h = mixed(h, view.getInt32(at, true))
+  for (const stop = end - 3; at < stop; at += 4) h = mixWord(h, view.getInt32(at, true))
   let k = 0
   for (let i = end - 1; i >= at; i--) k = (k << 8) | view.getUint8(i)
-  if (end > at) h ^= scrambled(k)
+  if (end > at) h ^= scramble(k)
   return mix(h ^ (end - start)) >>> 0
 }

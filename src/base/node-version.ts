@@ -1,6 +1,6 @@
 /**
- * Throws at import if Node is too old. Otherwise the program would fail later, at the first function that Node lacks. `skein`,
- * `skein/client` and `skein/testing` import this file before all others. The oldest Node is that of `engines` in package.json.
+ * Throws on import if Node is too old, rather than failing later at the first missing function. `skein`, `skein/client`
+ * and `skein/testing` import this file first. The minimum version is that of `engines` in package.json.
  */
 const [neededMajor, neededMinor] = [22, 12]
 

@@ -1,13 +1,13 @@
 /** Checks the options object of a public call. */
 import { SkeinError } from './errors.ts'
 
-/** Refuses unknown options, because they are usually misspelt. */
-export function checkOptions<T extends object>(options: T, known: readonly (keyof T & string)[]): T {
+/** Rejects unknown options, because they are usually typos. */
+export function checkOptions<T extends object>(options: T, allowed: readonly (keyof T & string)[]): T {
   if (typeof options !== 'object' || options === null)
     throw new SkeinError('invalid_argument', 'options must be an object')
   for (const name of Object.keys(options)) {
-    if (!(known as readonly string[]).includes(name)) {
-      throw new SkeinError('invalid_argument', `${name} is not an option; use ${known.join(', ')}`)
+    if (!(allowed as readonly string[]).includes(name)) {
+      throw new SkeinError('invalid_argument', `${name} is not an option; use ${allowed.join(', ')}`)
     }
   }
   if ('signal' in options && options.signal !== undefined && !(options.signal instanceof AbortSignal)) {

@@ -1,4 +1,4 @@
-/** The items of one page of a listing, up to the limits of a page. */
+/** Collects the items of one page of a listing, up to the page limits. */
 import { limits } from './limits.ts'
 import { roughSize } from './value.ts'
 
@@ -12,19 +12,19 @@ export class PageItems<Item> {
     this.#limit = limit
   }
 
-  /** Whether the page has no room for more, or enough was read for one request. */
+  /** Whether the page is full, or enough entries have been scanned for one request. */
   get isFull(): boolean {
     return (
       this.items.length >= this.#limit || this.#scanned >= limits.pageScanned || this.#sizeBytes >= limits.pageBytes
     )
   }
 
-  /** Counts what was read, whether or not it becomes an item. Returns how much that is so far. */
+  /** Counts one scanned entry, whether or not it becomes an item, and returns the total so far. */
   scan(): number {
     return ++this.#scanned
   }
 
-  /** `value`: the part of the item whose size varies. */
+  /** Adds an item. `value` is the variable-size part of it, which counts against the byte limit. */
   add(item: Item, value: unknown = item): void {
     this.#sizeBytes += roughSize(value)
     this.items.push(item)

@@ -3,19 +3,19 @@
  * characters are escaped as in JSON, so JSON text keeps its meaning.
  */
 
-/** Control characters, including both escape characters; line ends; and characters that change the writing direction. */
-const unreadable = /[\p{Cc}\u2028\u2029\u202A-\u202E\u2066-\u2069]/gu
+/** Control characters (including both escape characters), line separators, and bidirectional overrides. */
+const unprintable = /[\p{Cc}\u2028\u2029\u202A-\u202E\u2066-\u2069]/gu
 
 export function oneLine(text: string): string {
-  return text.replaceAll(unreadable, escaped)
+  return text.replaceAll(unprintable, escapeUnit)
 }
 
 /** Like `oneLine`, but keeps line breaks. */
 export function readable(text: string): string {
-  return text.replaceAll(unreadable, (unit) => (unit === '\n' ? unit : escaped(unit)))
+  return text.replaceAll(unprintable, (unit) => (unit === '\n' ? unit : escapeUnit(unit)))
 }
 
-function escaped(unit: string): string {
+function escapeUnit(unit: string): string {
   return `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`
 }
 
@@ -36,17 +36,17 @@ export function sentence(words: string): string {
   return `${words.slice(0, 1).toUpperCase()}${words.slice(1)}.`
 }
 
-/** `ada, bea and 3 more`. `most`: the names that are shown. */
-export function listText(names: readonly string[], most: number = 3): string {
-  if (names.length > most) return `${names.slice(0, most).join(', ')} and ${names.length - most} more`
+/** Formats names as `ada, bea and 3 more`, showing at most `max` of them. */
+export function listText(names: readonly string[], max: number = 3): string {
+  if (names.length > max) return `${names.slice(0, max).join(', ')} and ${names.length - max} more`
   return names.length < 2 ? (names[0] ?? '') : `${names.slice(0, -1).join(', ')} and ${names.at(-1) ?? ''}`
 }
 
-export function countText(count: number, one: string, many: string = `${one}s`): string {
-  return `${count} ${count === 1 ? one : many}`
+export function countText(count: number, singular: string, plural: string = `${singular}s`): string {
+  return `${count} ${count === 1 ? singular : plural}`
 }
 
 /** Quotes a word for a shell, if necessary. */
-export function quoted(word: string): string {
+export function shellQuote(word: string): string {
   return /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`
 }

@@ -1,6 +1,6 @@
 /**
- * How the pure replica reads and writes rows without knowing the store. It reads synchronously through a RowReader, and hands
- * finished rows to a RowSink. Keys are ordered by their bytes.
+ * The interfaces through which the pure replica accesses rows without depending on the store. It reads synchronously
+ * through a RowReader and writes finished rows to a RowSink. Keys are ordered by their bytes.
  */
 export interface RowReader {
   /** The value, or undefined if there is none. The caller may keep the bytes, but must not change them. */
@@ -26,7 +26,9 @@ export interface RowScanner {
 }
 
 /**
- * What an acknowledged write survives. `memory`: nothing. `os`: the end of the node's process, since the operating system has it. `disk`: a
- * power failure, since it was synced, and every write before it too.
+ * What an acknowledged write survives:
+ * - `memory`: nothing.
+ * - `os`: a crash of the node's process, since the operating system has the write.
+ * - `disk`: a power failure, since the write and all earlier ones were synced.
  */
 export type Durability = 'memory' | 'os' | 'disk'

@@ -8,7 +8,7 @@ import type { Value } from './value.ts'
 
 export interface Schema<T = unknown> {
   readonly [keyword: string]: unknown
-  /** Exists for the compiler only. */
+  /** A phantom property that carries the type. It does not exist at run time. */
   readonly '~type'?: T
 }
 
@@ -23,12 +23,12 @@ type ValuesOf<F extends SchemaFields> = {
   readonly [Name in keyof F as Name extends `${infer Plain}?` ? Plain : never]?: ValueOf<F[Name]>
 }
 
-/** What may be written as a value of this type: in JSON, a field that is undefined is absent. */
-export type Sent<T> = Value extends T
+/** The type accepted when writing a `T`. Optional fields may be explicitly undefined, since JSON omits them. */
+export type Serializable<T> = Value extends T
   ? T
   : T extends string | number | boolean | null | undefined
     ? T
-    : { readonly [Name in keyof T]: Sent<T[Name]> | (undefined extends T[Name] ? undefined : never) }
+    : { readonly [Name in keyof T]: Serializable<T[Name]> | (undefined extends T[Name] ? undefined : never) }
 
 /** The fields of an interface. For groups of arguments that several operations share. */
 export type FieldsOf<T> = {
@@ -37,10 +37,10 @@ export type FieldsOf<T> = {
   >
 }
 
-export const text: Schema<string> = { type: 'string' }
-export const whole: Schema<number> = { type: 'integer' }
+export const string: Schema<string> = { type: 'string' }
+export const integer: Schema<number> = { type: 'integer' }
 export const number: Schema<number> = { type: 'number' }
-export const truth: Schema<boolean> = { type: 'boolean' }
+export const boolean: Schema<boolean> = { type: 'boolean' }
 /** Any JSON value. */
 export const anything: Schema = {}
 export const jsonValue: Schema<Value> = {}
@@ -65,7 +65,9 @@ export function mapOf<T>(values: Schema<T>, description?: string): Schema<Readon
 export const anyFields: Schema<Readonly<Record<string, Value>>> = mapOf(jsonValue)
 
 export function object<F extends SchemaFields>(fields: F, description?: string): Schema<ValuesOf<F>> {
-  const properties = Object.fromEntries(Object.entries(fields).map(([name, one]) => [name.replace(/\?$/, ''), one]))
+  const properties = Object.fromEntries(
+    Object.entries(fields).map(([name, schema]) => [name.replace(/\?$/, ''), schema]),
+  )
   const required = Object.keys(fields).filter((name) => !name.endsWith('?'))
   return {
     type: 'object',
@@ -84,27 +86,27 @@ type Keywords = Schema & {
   readonly minLength?: number
   readonly maxLength?: number
   readonly pattern?: string
-  /** The first one explains the pattern. */
+  /** The first example illustrates `pattern` in error messages. */
   readonly examples?: readonly unknown[]
   readonly minItems?: number
   readonly maxItems?: number
   readonly items?: Schema
   readonly properties?: Readonly<Record<string, Schema>>
   readonly required?: readonly string[]
-  /** By the name of a field: others that it needs. */
+  /** For each field, the other fields that it requires. */
   readonly dependentRequired?: Readonly<Record<string, readonly string[]>>
   readonly additionalProperties?: boolean | Schema
 }
 
 /**
- * Throws `invalid_argument` if a value does not match its schema. Keywords that are not listed above only document.
- * `name` is empty for the object of all arguments.
+ * Throws `invalid_argument` if a value does not match its schema. Keywords that are not in `Keywords` are documentation
+ * only. `name` is empty for the top-level object of arguments.
  */
 export function check(schema: Schema, value: unknown, name: string = ''): void {
   const { type } = schema as Keywords
   switch (type) {
     case 'string':
-      if (typeof value === 'string') return checkText(schema, value, name)
+      if (typeof value === 'string') return checkString(schema, value, name)
       throw invalid(name, 'must be a string')
     case 'boolean':
       if (typeof value === 'boolean') return
@@ -115,8 +117,8 @@ export function check(schema: Schema, value: unknown, name: string = ''): void {
       const isKind = type === 'number' ? typeof value === 'number' : Number.isSafeInteger(value)
       if (isKind && (value as number) >= minimum && (value as number) <= maximum) return
       const from = minimum === -Infinity ? '' : ` from ${minimum}`
-      const what = `must be a ${type === 'number' ? '' : 'whole '}number`
-      throw invalid(name, `${what}${from}${maximum === Infinity ? '' : ` to ${maximum}`}`)
+      const requirement = `must be a ${type === 'number' ? '' : 'whole '}number`
+      throw invalid(name, `${requirement}${from}${maximum === Infinity ? '' : ` to ${maximum}`}`)
     }
     case 'array':
       return checkList(schema, value, name)
@@ -133,7 +135,7 @@ export function check(schema: Schema, value: unknown, name: string = ''): void {
   }
 }
 
-function checkText(schema: Schema, value: string, name: string): void {
+function checkString(schema: Schema, value: string, name: string): void {
   const { enum: names, minLength = 0, maxLength = Infinity, pattern, examples = [] } = schema as Keywords
   if (names !== undefined && !names.includes(value)) throw invalid(name, `must be one of ${names.join(', ')}`)
   if (value.length < minLength || value.length > maxLength) {
@@ -153,7 +155,7 @@ function checkList(schema: Schema, value: unknown, name: string): void {
       maxItems === Infinity ? `must have at least ${minItems} items` : `must have ${minItems} to ${maxItems} items`,
     )
   }
-  // Their names take time too.
+  // Skip untyped items: even building their names takes time.
   if ((items as Keywords).type === undefined) return
   for (const [at, item] of value.entries()) check(items, item, `${name}[${at}]`)
 }
@@ -161,41 +163,41 @@ function checkList(schema: Schema, value: unknown, name: string): void {
 function checkObject(schema: Schema, value: unknown, name: string): void {
   if (typeof value !== 'object' || value === null || Array.isArray(value)) throw invalid(name, 'must be an object')
   const { properties = {}, required = [], dependentRequired = {}, additionalProperties = true } = schema as Keywords
-  const given = value as Readonly<Record<string, unknown>>
+  const input = value as Readonly<Record<string, unknown>>
   const prefix = name === '' ? '' : `${name}.`
-  for (const field in given) {
-    const known = Object.hasOwn(properties, field) ? properties[field] : additionalProperties
-    if (known === false || known === undefined) {
+  for (const field in input) {
+    const fieldSchema = Object.hasOwn(properties, field) ? properties[field] : additionalProperties
+    if (fieldSchema === false || fieldSchema === undefined) {
       const fields = Object.keys(properties)
-      const meant = didYouMean(field, fields) || (fields.length > 0 ? ` Known: ${fields.join(', ')}` : '')
-      throw invalid(prefix + field, `is not known here${meant && `.${meant}`}`)
+      const hint = didYouMean(field, fields) || (fields.length > 0 ? ` Known: ${fields.join(', ')}` : '')
+      throw invalid(prefix + field, `is not known here${hint && `.${hint}`}`)
     }
-    if (typeof known === 'object' && known === additionalProperties && field === '__proto__') {
+    if (typeof fieldSchema === 'object' && fieldSchema === additionalProperties && field === '__proto__') {
       throw invalid(prefix + field, 'cannot be the name of a field')
     }
-    if (known !== true && given[field] !== undefined) check(known, given[field], prefix + field)
+    if (fieldSchema !== true && input[field] !== undefined) check(fieldSchema, input[field], prefix + field)
   }
-  // A misspelt field is better news than a missing one.
-  for (const field of required) if (given[field] === undefined) throw invalid(prefix + field, 'is missing')
+  // Checked after unknown fields, because reporting a misspelt field is more helpful than reporting a missing one.
+  for (const field of required) if (input[field] === undefined) throw invalid(prefix + field, 'is missing')
   for (const field in dependentRequired)
     for (const other of dependentRequired[field] ?? [])
-      if (given[field] !== undefined && given[other] === undefined) throw invalid(prefix + field, `needs ${other}`)
+      if (input[field] !== undefined && input[other] === undefined) throw invalid(prefix + field, `needs ${other}`)
 }
 
 /**
- * The parts of a value that match its schema, for records that any member of the fleet may have written. Undefined if nothing is left, or if a
- * required field is missing.
+ * Returns the parts of a value that match its schema, for records that any fleet member may have written. Returns
+ * undefined if nothing matches or a required field is missing.
  */
-export function fitting<T>(schema: Schema<T>, value: unknown): T | undefined {
+export function parseLenient<T>(schema: Schema<T>, value: unknown): T | undefined {
   const { type, properties = {}, required = [], additionalProperties: others } = schema as Keywords
   if (type === 'object' && typeof value === 'object' && value !== null && !Array.isArray(value)) {
-    const fields = Object.entries(value).flatMap(([name, one]): [string, unknown][] => {
-      const known = Object.hasOwn(properties, name) ? properties[name] : others
-      const fit = typeof known === 'object' ? fitting(known, one) : undefined
-      return fit === undefined ? [] : [[name, fit]]
+    const fields = Object.entries(value).flatMap(([name, field]): [string, unknown][] => {
+      const fieldSchema = Object.hasOwn(properties, name) ? properties[name] : others
+      const parsed = typeof fieldSchema === 'object' ? parseLenient(fieldSchema, field) : undefined
+      return parsed === undefined ? [] : [[name, parsed]]
     })
-    const found = Object.fromEntries(fields)
-    return required.every((name) => Object.hasOwn(found, name)) ? (found as T) : undefined
+    const result = Object.fromEntries(fields)
+    return required.every((name) => Object.hasOwn(result, name)) ? (result as T) : undefined
   }
   try {
     check(schema, value)
@@ -205,10 +207,10 @@ export function fitting<T>(schema: Schema<T>, value: unknown): T | undefined {
   }
 }
 
-export function invalid(name: string, what: string): SkeinError {
-  // The caller may have chosen the name.
-  const argument = name.length > shownCharacters ? `${name.slice(0, shownCharacters)}…` : name
-  return new SkeinError('invalid_argument', `${argument} ${what}`, { argument })
+export function invalid(name: string, problem: string): SkeinError {
+  // Truncate the name, which may come from the caller.
+  const argument = name.length > maxNameLength ? `${name.slice(0, maxNameLength)}…` : name
+  return new SkeinError('invalid_argument', `${argument} ${problem}`, { argument })
 }
 
-const shownCharacters = 200
+const maxNameLength = 200

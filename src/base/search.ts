@@ -1,8 +1,8 @@
 /** Binary search in sorted lists. */
 
 /**
- * The index of the first item for which `isReached` holds. It must hold for all later ones too. Without any, the number of items: a new
- * item belongs there.
+ * Returns the index of the first item for which `isReached` is true, or `count` if there is none. The predicate must be
+ * monotonic. The result is also the insertion point for a new item.
  */
 export function firstIndex(count: number, isReached: (at: number) => boolean, from: number = 0): number {
   let low = from
@@ -14,8 +14,8 @@ export function firstIndex(count: number, isReached: (at: number) => boolean, fr
   return low
 }
 
-/** Inserts an item into a list sorted by rising rank, before items of equal rank. */
-export function insert<Item>(items: Item[], item: Item, rankOf: (item: Item) => number): void {
+/** Inserts an item into a list sorted by ascending rank, before any items of equal rank. */
+export function insertSorted<Item>(items: Item[], item: Item, rankOf: (item: Item) => number): void {
   const rank = rankOf(item)
   const isAfter = (at: number): boolean => rankOf(items[at] as Item) >= rank
   items.splice(firstIndex(items.length, isAfter), 0, item)

@@ -1,6 +1,6 @@
 /**
- * Rows in memory, in a two-level sorted list of small chunks. Copies share the chunks, and a write copies a chunk that another one may still see.
- * So a copy costs as much as was written since the last one.
+ * In-memory rows, in a two-level sorted list of small copy-on-write chunks. Copies share their chunks, so the cost of a
+ * copy is proportional to what was written since the previous one.
  */
 import { binaryString, compareBytes, fromBinaryString } from './bytes.ts'
 import type { Row, RowRange } from './rows.ts'
@@ -8,7 +8,7 @@ import { firstIndex } from './search.ts'
 
 /** Rows in a chunk before it is split. Small enough to copy, large enough to keep the list of chunks short. */
 const CHUNK_ROWS = 64
-/** Like LevelDB's pages: worth a turn of the event loop, but not long enough to block it. */
+/** Page size, as for LevelDB: large enough to be worth an event-loop tick, small enough not to block the loop. */
 const PAGE_ROWS = 512
 const PAGE_BYTES = 256 * 1024
 
@@ -78,7 +78,7 @@ export class SortedRows {
     if (chunk.keys.length === 0) this.#chunks.splice(this.#chunks.indexOf(chunk), 1)
   }
 
-  /** The same rows now. Later writes to one of both do not change the other. */
+  /** Returns a snapshot of the rows. Later writes to either copy do not affect the other. */
   copy(): SortedRows {
     this.#sort()
     this.#epoch++
@@ -128,8 +128,8 @@ function find(chunks: readonly Chunk[], key: Uint8Array): Uint8Array | undefined
   if (chunks.length === 0) return undefined
   const chunk = chunks[chunkOf(chunks, key)] as Chunk
   const at = lowerBound(chunk.keys, key)
-  const found = chunk.keys[at]
-  return found !== undefined && compareBytes(found, key) === 0 ? chunk.values[at] : undefined
+  const candidate = chunk.keys[at]
+  return candidate !== undefined && compareBytes(candidate, key) === 0 ? chunk.values[at] : undefined
 }
 
 function* pages(chunks: readonly Chunk[], { gte, lt }: RowRange): Generator<Row[]> {

@@ -1,6 +1,6 @@
 /** What happened in a night, and when budgets will be empty. */
 import { expect, test } from 'vitest'
-import { emptyAt, eventsOf, plain, type Course, type Fact } from '../../packages/health/tonight.ts'
+import { forecastExhaustion, eventsOf, sentenceText, type Course, type Fact } from '../../packages/health/tonight.ts'
 
 const minute = 60_000
 /** Times are minutes after midnight. */
@@ -14,15 +14,15 @@ const lima: Fact = { kind: 'away', name: 'lima', since: at('01:52'), until: at('
 test('a forecast needs 10 spendings in 30 minutes, and is rounded to 5 minutes', () => {
   const spending = (count: number): Course =>
     Array.from({ length: count + 1 }, (_, step) => [at('03:14') - (count - step) * minute, 1_000 - 10 * step] as const)
-  expect(emptyAt(spending(9), at('03:14'))).toBeUndefined()
+  expect(forecastExhaustion(spending(9), at('03:14'))).toBeUndefined()
   // 290 of 1,000 in 29 minutes.
-  expect(clock(emptyAt(spending(29), at('03:14')) ?? 0)).toBe('04:25')
-  expect(emptyAt([[0, 0]], at('03:14'))).toBeUndefined()
+  expect(clock(forecastExhaustion(spending(29), at('03:14')) ?? 0)).toBe('04:25')
+  expect(forecastExhaustion([[0, 0]], at('03:14'))).toBeUndefined()
 })
 
 test('events are told in order, with their ends', () => {
   const ada: Fact = { kind: 'agent', name: 'ada', since: at('02:10'), until: at('02:12') }
-  expect(eventsOf([cairo, lima, ada]).map((event) => `${clock(event.at)} ${plain(event.says)}`)).toEqual([
+  expect(eventsOf([cairo, lima, ada]).map((event) => `${clock(event.at)} ${sentenceText(event.says)}`)).toEqual([
     '01:52 lima went away',
     '02:09 lima was back',
     '02:10 ada stopped working',

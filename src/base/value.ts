@@ -7,26 +7,26 @@ export function isObject(value: unknown): value is { readonly [name: string]: Va
   return typeof value === 'object' && value !== null && !Array.isArray(value) && !(value instanceof Uint8Array)
 }
 
-/** The items of a list. None for another value, which a faulty peer may have sent. */
-export function listIn(value: unknown): readonly Value[] {
+/** Returns the value if it is an array, and an empty array otherwise. A faulty peer may have sent any value. */
+export function asList(value: unknown): readonly Value[] {
   return Array.isArray(value) ? (value as readonly Value[]) : []
 }
 
-/** The fields of an object. None for another value. */
-export function fieldsIn(value: unknown): { readonly [name: string]: Value } {
+/** Returns the value if it is an object, and an empty object otherwise. */
+export function asFields(value: unknown): { readonly [name: string]: Value } {
   return isObject(value) ? value : {}
 }
 
-export function textIn(value: unknown): string | undefined {
+export function asString(value: unknown): string | undefined {
   return typeof value === 'string' ? value : undefined
 }
 
-export function areTexts(value: unknown): value is readonly string[] {
-  return Array.isArray(value) && value.every((one) => typeof one === 'string')
+export function isStringArray(value: unknown): value is readonly string[] {
+  return Array.isArray(value) && value.every((item) => typeof item === 'string')
 }
 
-/** The value of a JSON text. Undefined for any other text. */
-export function jsonIn(text: string): unknown {
+/** Parses JSON, or returns undefined if the text is not valid JSON. */
+export function tryParseJson(text: string): unknown {
   try {
     return JSON.parse(text)
   } catch {
@@ -34,8 +34,8 @@ export function jsonIn(text: string): unknown {
   }
 }
 
-/** A count, or a time: a whole number from 0. */
-export function isWhole(value: unknown): value is number {
+/** Reports whether a value is a non-negative safe integer, such as a count or a timestamp. */
+export function isNonNegativeInteger(value: unknown): value is number {
   return Number.isSafeInteger(value) && (value as number) >= 0
 }
 

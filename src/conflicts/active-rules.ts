@@ -1,46 +1,49 @@
-/** The rules of one space, and everything that evaluating them needs: the custom functions. */
+/** The rule set in force for one space, together with the custom functions needed to evaluate it. */
 import { equalBytes } from '../base/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
 import type { Space } from '../replica/space.ts'
 import { rulesKey } from './keys.ts'
 import type { ConflictRule, Values } from './rules/rule.ts'
 import {
-  isSameSet,
+  isSameRuleSet,
   defaultRuleSet,
-  lostRulesIn,
-  rulesIn,
+  listLostRuleSets,
+  readRuleSet,
   rulesType,
   type LostRuleSet,
   type RuleSet,
 } from './rule-set.ts'
-import { custom, functionOf, type CustomFunctions, type Meeting } from './rules/custom.ts'
+import { custom, customFunctionOf, type CustomFunctions, type Meeting } from './rules/custom.ts'
 
 export class ActiveRules implements Pick<Required<Values>, 'custom'> {
   readonly #space: Space
   readonly #functions: CustomFunctions | undefined
-  readonly #failed: (error: SkeinError) => void
-  /** Rules whose function failed here. They are not evaluated until other rules are declared, so that replication continues. */
+  readonly #onError: (error: SkeinError) => void
+  /**
+   * Rules whose function failed on this node. They are skipped until a new rule set is declared, so that replication
+   * continues.
+   */
   readonly #suspended = new Set<string>()
   set: RuleSet = defaultRuleSet
-  /** Rule sets that lost to `set`, and that this node has reported. */
+  /** Rule sets that lost to `set` and that this node has already reported. */
   lost: readonly LostRuleSet[]
-  /** Comparisons that were left out, because a function was not available. */
+  /** The number of comparisons skipped because a function was unavailable. */
   missed: number = 0
 
-  constructor(space: Space, functions: CustomFunctions | undefined, failed: (error: SkeinError) => void) {
+  constructor(space: Space, functions: CustomFunctions | undefined, onError: (error: SkeinError) => void) {
     this.#space = space
     this.#functions = functions
-    this.#failed = failed
-    this.lost = lostRulesIn(this.#cells)
+    this.#onError = onError
+    this.lost = listLostRuleSets(this.#cells)
   }
 
   get #cells(): ReturnType<ReturnType<Space['entry']>['cells']> {
     return this.#space.entry(rulesKey).cells(rulesType.id)
   }
 
-  /** Reads the rules again. Returns whether they have changed. */
+  /** Reloads the rules, and returns whether they changed. */
   refresh(): boolean {
-    const rules = rulesIn(this.#cells)
+    const rules = readRuleSet(this.#cells)
     if (equalBytes(rules.bytes, this.set.bytes)) return false
     this.set = rules
     this.#suspended.clear()
@@ -49,44 +52,44 @@ export class ActiveRules implements Pick<Required<Values>, 'custom'> {
 
   /** Returns the rule sets that lost to concurrent ones since the last call. */
   newlyLost(): readonly LostRuleSet[] {
-    const known = this.lost
-    this.lost = lostRulesIn(this.#cells)
-    return this.lost.filter((set) => !known.some((one) => isSameSet(one, set)))
+    const previous = this.lost
+    this.lost = listLostRuleSets(this.#cells)
+    return this.lost.filter((set) => !previous.some((other) => isSameRuleSet(other, set)))
   }
 
   reportLost(declared: RuleSet): string {
     const { name } = this.#space
     const { version } = this.set
-    const what = `rules of version ${declared.version} that were declared for ${name} do not hold: others of version ${version} do`
-    this.#failed(new SkeinError('rules_older', what, { space: name, version }))
-    return what
+    const message = `rules of version ${declared.version} that were declared for ${name} do not hold: others of version ${version} do`
+    this.#onError(new SkeinError('rules_older', message, { space: name, version }))
+    return message
   }
 
   get notEvaluated(): readonly string[] {
-    const silent = this.set.rules.filter((rule) => this.#suspended.has(rule.name) || !this.#hasFunction(rule))
-    return [...this.set.notEvaluated, ...silent.map(({ name }) => name)]
+    const inactive = this.set.rules.filter((rule) => this.#suspended.has(rule.name) || !this.#hasFunction(rule))
+    return [...this.set.notEvaluated, ...inactive.map(({ name }) => name)]
   }
 
   #hasFunction(rule: ConflictRule): boolean {
-    return rule.kind !== custom || this.#functions?.has(...functionOf(rule)) === true
+    return rule.kind !== custom || this.#functions?.has(...customFunctionOf(rule)) === true
   }
 
-  custom(rule: ConflictRule, meetingsOf: () => readonly (Meeting | undefined)[]): readonly (boolean | undefined)[] {
+  custom(rule: ConflictRule, getCandidates: () => readonly (Meeting | undefined)[]): readonly (boolean | undefined)[] {
     const functions = this.#functions
     if (functions === undefined || this.#suspended.has(rule.name) || !this.#hasFunction(rule)) return []
-    const meetings = meetingsOf()
-    const given = meetings.filter((meeting) => meeting !== undefined)
-    this.missed += meetings.length - given.length
+    const candidates = getCandidates()
+    const inputs = candidates.filter((candidate) => candidate !== undefined)
+    this.missed += candidates.length - inputs.length
     try {
-      const answers = functions.run(...functionOf(rule), given)
-      return meetings.map((meeting) => meeting && answers[given.indexOf(meeting)])
+      const results = functions.run(...customFunctionOf(rule), inputs)
+      return candidates.map((candidate) => candidate && results[inputs.indexOf(candidate)])
     } catch (error) {
-      const why = error instanceof Error ? error.message : String(error)
+      const reason = error instanceof Error ? error.message : String(error)
       const { name } = this.#space
       this.#suspended.add(rule.name)
-      this.missed += given.length
-      const what = `rule ${rule.name} of space ${name} is suspended: ${why}`
-      this.#failed(new SkeinError('rule_suspended', what, { space: name, rule: rule.name }))
+      this.missed += inputs.length
+      const message = `rule ${rule.name} of space ${name} is suspended: ${reason}`
+      this.#onError(new SkeinError('rule_suspended', message, { space: name, rule: rule.name }))
       return []
     }
   }

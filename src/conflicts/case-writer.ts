@@ -1,44 +1,44 @@
 /**
- * Writes what this node has found in one space into cases. Each finding is stored in the batch of the delta that caused it, and stays until
- * a case contains it. The living holders of the space take turns, in the order of rendezvous hashing: the first writes the case, and each
- * later one writes it only if it is still incomplete. So another node takes over if one fails, and a case that is written twice has the
- * same cells.
+ * Turns this node's findings in one space into cases. Each finding is stored in the same batch as the delta that caused
+ * it, and is retained until a case contains it. The live replicas of the space are ranked by rendezvous hashing: the
+ * first writes the case, and each later one writes it only if it is still incomplete. Another node therefore takes over
+ * if one fails, and a case that is written twice has identical cells.
  */
 import { limits } from '../base/limits.ts'
 import type { Reader } from '../base/msgpack.ts'
 import { covers } from '../crdt/dot.ts'
-import { refusalOf } from './decide/conflict-jobs.ts'
+import { tryWrite } from './decide/conflict-jobs.ts'
 import { disputedCells } from './decide/dispute.ts'
-import { Rotation, placeOf } from '../tasks/rotation.ts'
+import { RendezvousQueue, rendezvousRank } from '../tasks/rotation.ts'
 import type { Purge } from '../replica/purge-record.ts'
 import type { Replica } from '../replica/replica.ts'
 import type { Space } from '../replica/space.ts'
-import { caseId, isSettledBy, readCase, type BranchPart, type Case, type CaseHead } from './record/case.ts'
+import { caseId, isResolvedBy, readCase, type BranchPart, type Case, type CaseHead } from './record/case.ts'
 import { hasAncestors, hasBranches } from './record/case-type.ts'
 import { plainDot } from './dots.ts'
 import type { Finding } from './record/finding.ts'
 import type { Findings } from './record/findings.ts'
-import { isQuestion, taskOf } from './decide/questions.ts'
+import { isTaskEscalation, escalatedTaskKey } from './decide/questions.ts'
 import type { SpaceCases } from './decide/space-cases.ts'
 import { ruleKind } from './rules/all-rules.ts'
-import { lastOf, threadId } from './record/thread.ts'
+import { latestDecisions, threadId } from './record/thread.ts'
 
-/** How long the list of holders is reused. In a storm there are too many findings to read it for each. */
-const holdersMs = 250
-/** How long to wait after the replica has refused to write cases. */
+/** How long the replica set is cached. In a conflict storm there are too many findings to look it up for each. */
+const replicaSetTtlMs = 250
+/** Delay before retrying after the replica rejects a write of cases. */
 const retryMs = 1_000
-/** A violation waits this long for the next deltas of a catch-up, which may end it. Untuned. */
+/** How long a violation waits for further catch-up deltas, which may resolve it. Untuned. */
 const catchUpMs = 250
-/** Bytes of findings that go into one delta. A guess: half of what fits. */
-const bytesAtOnce = 400_000
-/** The agent in the deltas that write cases. */
-export const author = 'skein'
+/** Maximum bytes of findings in one delta: half of what fits. Untuned. */
+const maxBytesPerDelta = 400_000
+/** The agent name on deltas that write cases. */
+export const caseAuthor = 'skein'
 
 interface CaseWriterConfig {
   readonly space: Space
   readonly replica: Replica
   readonly node: string
-  /** The other living members that hold the space. */
+  /** Returns the other live members that replicate the space. */
   holders(space: Space): readonly string[]
 }
 
@@ -46,62 +46,73 @@ export class CaseWriter {
   readonly #config: CaseWriterConfig
   readonly #cases: SpaceCases
   readonly #findings: Findings
-  /** Whether the writers have come to the same value, so that nothing is left to decide. */
-  readonly #agree: (head: CaseHead) => boolean
-  readonly #rotation = new Rotation()
+  /** Reports whether the writers have converged on the same value, leaving nothing to decide. */
+  readonly #writersAgree: (head: CaseHead) => boolean
+  readonly #rotation = new RendezvousQueue()
   /** Findings that were loaded when the node started. Other nodes may have written their cases since. */
   #loaded: string[] = []
-  #holders: readonly string[] = []
-  #holdersAtMs = -Infinity
+  #replicaSet: readonly string[] = []
+  #replicaSetAtMs = -Infinity
 
-  constructor(config: CaseWriterConfig, cases: SpaceCases, findings: Findings, agree: (head: CaseHead) => boolean) {
+  constructor(
+    config: CaseWriterConfig,
+    cases: SpaceCases,
+    findings: Findings,
+    writersAgree: (head: CaseHead) => boolean,
+  ) {
     this.#config = config
     this.#cases = cases
     this.#findings = findings
-    this.#agree = agree
+    this.#writersAgree = writersAgree
   }
 
   load(key: Uint8Array, reader: Reader): void {
     for (const { id, head } of this.#findings.load(key, reader)) {
       this.#loaded.push(id)
-      if (isQuestion(head)) this.#cases.questions.open.set(id, [taskOf(head)])
+      if (isTaskEscalation(head)) this.#cases.questions.open.set(id, [escalatedTaskKey(head)])
     }
   }
 
-  /** False if the case, or the pending finding with the same id, already has all branches of this one. */
+  /** Reports whether a finding has a branch that is in neither its case nor the pending finding with the same id. */
   isNew({ id, branches }: Finding): boolean {
     const isKnown = this.#findings.has(id) || this.#cases.isOnRecord(id)
     return !isKnown || [...branches.values()].some((dot) => !this.#cases.has(id, dot))
   }
 
-  /** Stores a finding until its case is written. `isAlone`: this node writes the case without waiting for its turn. */
-  add(finding: Finding, isAlone: boolean, hasDeleted: boolean, nowMs: number): void {
+  /**
+   * Stores a finding until its case is written. If `isSoleWriter` is set, this node writes the case without waiting for
+   * higher-ranked nodes.
+   */
+  add(finding: Finding, isSoleWriter: boolean, hasDeleted: boolean, nowMs: number): void {
     const { id } = finding
     const findings = this.#findings
     const kind = ruleKind(finding.head.kind)
-    const mayEnd = !isAlone && kind?.invariant !== undefined && kind.actsOutside !== true
+    const mayBeTransient = !isSoleWriter && kind?.invariant !== undefined && kind.actsOutside !== true
     if (!findings.has(id))
-      this.#rotation.add(id, isAlone ? 0 : this.#place(id, nowMs), mayEnd ? nowMs + catchUpMs : nowMs)
+      this.#rotation.add(id, isSoleWriter ? 0 : this.#rank(id, nowMs), mayBeTransient ? nowMs + catchUpMs : nowMs)
     findings.add(finding, hasDeleted)
   }
 
-  /** Gives the findings of `below-log.ts` their ids, and returns them. Their cases follow the last decisions that this node has. */
+  /**
+   * Assigns ids to the snapshot-merge findings (`below-log.ts`) and returns them. Their cases follow the latest
+   * decisions known to this node.
+   */
   takeUnnamed(): readonly Finding[] {
     const { space } = this.#config
     return this.#findings.takeUnnamed().map((finding) => {
       const { rule, subject } = finding.head
-      const after = lastOf(this.#cases.thread(threadId(rule, subject))).map(plainDot)
+      const after = latestDecisions(this.#cases.thread(threadId(rule, subject))).map(plainDot)
       const id = caseId(space.id, rule, subject, after)
       return { ...finding, id, head: { ...finding.head, after }, ancestors: new Map(), others: new Map() }
     })
   }
 
-  /** A case of another node has arrived. While cases keep arriving, this node waits longer. */
+  /** Notes that a case written by another node has arrived. While cases keep arriving, this node waits longer. */
   caseArrived(nowMs: number): void {
     this.#rotation.resultArrived(nowMs)
   }
 
-  /** Drops a finding if its case contains it, or if a decision has settled it. */
+  /** Drops a finding if its case contains it or a decision has resolved it. */
   dropIfRecorded(id: string): boolean {
     const cases = this.#cases
     const findings = this.#findings
@@ -112,7 +123,7 @@ export class CaseWriter {
       hasBranches(cells, findings.branches(id)) && (withDeleted === undefined || hasAncestors(cells, withDeleted))
     const decisions = isWritten || cells.empty ? [] : (readCase(id, cells)?.decisions ?? [])
     const finding = decisions.length === 0 ? undefined : findings.read(id)
-    if (!isWritten && (finding === undefined || !isSettledBy(decisions, finding))) return false
+    if (!isWritten && (finding === undefined || !isResolvedBy(decisions, finding))) return false
     findings.drop(id)
     return true
   }
@@ -121,16 +132,16 @@ export class CaseWriter {
     for (const id of this.#findings.ids()) this.dropIfRecorded(id)
   }
 
-  /** Plans when to write the findings that were loaded when the node started. */
+  /** Schedules the findings that were loaded at startup. */
   planLoaded(nowMs: number): void {
-    for (const id of this.#loaded.splice(0)) this.#rotation.add(id, 1 + this.#place(id, nowMs), nowMs)
+    for (const id of this.#loaded.splice(0)) this.#rotation.add(id, 1 + this.#rank(id, nowMs), nowMs)
   }
 
   get wakeAt(): number {
     return this.#findings.hasUnnamed || this.#loaded.length > 0 ? -Infinity : this.#rotation.nextMs
   }
 
-  /** Writes the cases whose turn has come, as many as fit into one delta. Returns whether there are more. */
+  /** Writes as many due cases as fit in one delta. Returns whether more are due. */
   write(nowMs: number, wallMs: number): boolean {
     const findings = this.#findings
     const ready = new Map<string, Finding>()
@@ -139,7 +150,7 @@ export class CaseWriter {
     this.#rotation.due(nowMs, (id) => {
       if (!findings.has(id) || ready.has(id) || this.dropIfRecorded(id)) return true
       const size = findings.sizeBytes(id)
-      hasMore = ready.size >= limits.casesAtOnce || (ready.size > 0 && sizeBytes + size > bytesAtOnce)
+      hasMore = ready.size >= limits.casesAtOnce || (ready.size > 0 && sizeBytes + size > maxBytesPerDelta)
       if (hasMore) return false
       ready.set(id, findings.read(id) as Finding)
       sizeBytes += size
@@ -154,45 +165,45 @@ export class CaseWriter {
     if (ready.length === 0) return []
     const { space, replica } = this.#config
     const cases = this.#cases
-    const agreed = ready.flatMap((finding) => this.#agreed(finding) ?? [])
-    const refusal = refusalOf(() => {
-      replica.transact(space, { nowMs, agent: author, reason: 'conflict' }, (change) => {
+    const agreed = ready.flatMap((finding) => this.#agreedCase(finding) ?? [])
+    const rejection = tryWrite(() => {
+      replica.transact(space, { nowMs, agent: caseAuthor, reason: 'conflict' }, (change) => {
         for (const finding of ready) cases.open(change, finding)
-        for (const known of agreed) cases.decide(change, known, { kind: 'dismiss' }, 'they came to the same')
+        for (const conflict of agreed) cases.decide(change, conflict, { kind: 'dismiss' }, 'they came to the same')
       })
     })
-    if (refusal === undefined) return []
-    // An error that can be retried concerns the whole node: its disk is slow, or a fork is being settled. Any other comes from one of the
-    // cases, which must not block the others.
-    if (refusal.retryable || ready.length === 1) return ready.map(({ id }) => id)
-    return ready.flatMap((one) => this.#write([one], nowMs))
+    if (rejection === undefined) return []
+    // A retryable error affects the whole node: its disk is slow, or a fork is being resolved. Any other error comes
+    // from one of the cases, which must not block the rest.
+    if (rejection.retryable || ready.length === 1) return ready.map(({ id }) => id)
+    return ready.flatMap((finding) => this.#write([finding], nowMs))
   }
 
-  /** The case of a finding, if its writers agree by now and it is about nothing else. */
-  #agreed({ id, head }: Finding): Case | undefined {
-    const known = this.#agree(head) ? this.#cases.read(id) : undefined
-    if (known === undefined || known.decisions.length > 0 || known.more) return undefined
-    const { target, branches } = known
+  /** Returns the finding's case if its writers now agree and the case disputes nothing else. */
+  #agreedCase({ id, head }: Finding): Case | undefined {
+    const conflict = this.#writersAgree(head) ? this.#cases.read(id) : undefined
+    if (conflict === undefined || conflict.decisions.length > 0 || conflict.more) return undefined
+    const { target, branches } = conflict
     const isOfTarget = ({ key, type, path, act }: BranchPart): boolean =>
       act === 'put' && key === target?.key && type === target.type && path === target.path
-    const isOnlyDispute = disputedCells(known).every(({ path }) => path === target?.path)
-    return isOnlyDispute && branches.every(({ parts }) => parts.every(isOfTarget)) ? known : undefined
+    const isOnlyDispute = disputedCells(conflict).every(({ path }) => path === target?.path)
+    return isOnlyDispute && branches.every(({ parts }) => parts.every(isOfTarget)) ? conflict : undefined
   }
 
-  /** How many nodes come before this one in writing a case. */
-  #place(id: string, nowMs: number): number {
-    if (nowMs >= this.#holdersAtMs + holdersMs) {
-      this.#holders = this.#config.holders(this.#config.space)
-      this.#holdersAtMs = nowMs
+  /** Returns this node's rendezvous rank for a case: the number of nodes ahead of it. */
+  #rank(id: string, nowMs: number): number {
+    if (nowMs >= this.#replicaSetAtMs + replicaSetTtlMs) {
+      this.#replicaSet = this.#config.holders(this.#config.space)
+      this.#replicaSetAtMs = nowMs
     }
-    return placeOf(this.#config.node, this.#holders, id)
+    return rendezvousRank(this.#config.node, this.#replicaSet, id)
   }
 
   /** Deletes findings that contain purged values. Returns the ids of those that were pending. */
   purge({ keys, upTo }: Purge): readonly string[] {
     return this.#findings.purge(({ branches, ancestors }) =>
       [...branches.values(), ...(ancestors?.values() ?? [])].some(
-        (one) => covers(upTo, one) && one.parts.some(({ key }) => keys.includes(key)),
+        (branch) => covers(upTo, branch) && branch.parts.some(({ key }) => keys.includes(key)),
       ),
     )
   }

@@ -11,7 +11,7 @@ import { text, ydoc } from '../crdt/types/text.ts'
 import type { CrdtType } from '../crdt/type.ts'
 import { caseType } from './record/case-type.ts'
 import { dotName } from './dots.ts'
-import { isOver } from './record/case.ts'
+import { isCaseFinished } from './record/case.ts'
 import type { Choice } from './record/choice.ts'
 import type { Conflict } from './decide/evidence.ts'
 import type { RuleDeclaration } from './rule-set.ts'
@@ -261,7 +261,8 @@ function differences(history: History): string[] {
       if (!names.includes(name)) wrong.push(`${conflict.rule} ${id}: ${short(name)} is lacking`)
     if ((conflict.state === 'open') !== isOpen) wrong.push(`${conflict.rule} ${id} is ${conflict.state}`)
     const cells = first.space.entry(caseKey(id)).cells(caseType.id)
-    if (isOver(cells) === isOpen) wrong.push(`${conflict.rule} ${id} is over at one glance, and open at another`)
+    if (isCaseFinished(cells) === isOpen)
+      wrong.push(`${conflict.rule} ${id} is over at one glance, and open at another`)
   }
   return wrong
 }
@@ -271,41 +272,38 @@ function short(name: string): string {
 }
 
 describe('findings and the naive oracle', () => {
-  test(
-    '[M1] random histories come to exactly the conflicts that the oracle finds in them',
-    () => {
-      let cases = 0
-      let open = 0
-      let silent = 0
-      let contradictory = 0
-      let reopened = 0
-      let repeated = 0
-      const kinds = new Map<string, number>()
-      for (const seed of seeds(60, 2_000)) {
-        const history = play(seed)
-        const wrong = differences(history)
-        if (wrong.length > 0) expect.fail(`seed ${seed}: ${wrong.join('\n')}\n${storyOf(history.written)}`)
-        const found = (history.sites[0] as Site).all()
-        cases += found.length
-        if (found.length === 0) silent++
-        for (const { kind, state, ...conflict } of found) {
-          if (conflict.contradictory) contradictory++
-          else if (state === 'open' && conflict.decisions.length > 0) reopened++
-          if (conflict.repeats > conflict.decisions.length) repeated++
-          kinds.set(kind, (kinds.get(kind) ?? 0) + 1)
-          if (state === 'open') open++
-        }
+  test('[M1] random histories come to exactly the conflicts that the oracle finds in them', () => {
+    let cases = 0
+    let open = 0
+    let silent = 0
+    let contradictory = 0
+    let reopened = 0
+    let repeated = 0
+    const kinds = new Map<string, number>()
+    for (const seed of seeds(60, 2_000)) {
+      const history = play(seed)
+      const wrong = differences(history)
+      if (wrong.length > 0) expect.fail(`seed ${seed}: ${wrong.join('\n')}\n${storyOf(history.written)}`)
+      const found = (history.sites[0] as Site).all()
+      cases += found.length
+      if (found.length === 0) silent++
+      for (const { kind, state, ...conflict } of found) {
+        if (conflict.contradictory) contradictory++
+        else if (state === 'open' && conflict.decisions.length > 0) reopened++
+        if (conflict.repeats > conflict.decisions.length) repeated++
+        kinds.set(kind, (kinds.get(kind) ?? 0) + 1)
+        if (state === 'open') open++
       }
-      expect(Math.min(open, cases - open)).toBeGreaterThan(0)
-      if (!isFullSize) return
-      // It compared something: every rule, cases of both states, and histories without any.
-      expect([...kinds.keys()].sort()).toEqual(
-        rules
-          .map(({ rule }) => rule)
-          .filter((rule, at, all) => all.indexOf(rule) === at)
-          .sort(),
-      )
-      expect(Math.min(silent, contradictory, reopened, repeated)).toBeGreaterThan(0)
-    },
-  )
+    }
+    expect(Math.min(open, cases - open)).toBeGreaterThan(0)
+    if (!isFullSize) return
+    // It compared something: every rule, cases of both states, and histories without any.
+    expect([...kinds.keys()].sort()).toEqual(
+      rules
+        .map(({ rule }) => rule)
+        .filter((rule, at, all) => all.indexOf(rule) === at)
+        .sort(),
+    )
+    expect(Math.min(silent, contradictory, reopened, repeated)).toBeGreaterThan(0)
+  })
 })

@@ -8,7 +8,7 @@ import { log } from '../crdt/types/log.ts'
 import { record } from '../crdt/types/record.ts'
 import { set as elements } from '../crdt/types/set.ts'
 import { versionOf } from '../crdt/version.ts'
-import { choiceDigest, choiceIn, choiceValue, type Choice } from './record/choice.ts'
+import { choiceDigest, parseChoice, choiceValue, type Choice } from './record/choice.ts'
 import type { Conflict } from './decide/evidence.ts'
 import { History, begin, clash, remove, set, startMs } from '../../test/support/conflicts/conflicts.test-kit.ts'
 import type { Site, Work } from '../../test/support/conflicts/conflicts.test-kit.ts'
@@ -94,7 +94,7 @@ test('[M5] older nodes tell decisions with operations apart and refuse such prop
   const [, left, , , id] = clash()
   const choice: Choice = { kind: 'write', operations: [{ key: 'k', op: 'delete' }] }
   const { operations, ...rest } = choiceValue(choice)
-  const known = choiceIn(rest) as Choice
+  const known = parseChoice(rest) as Choice
   expect(operations).toEqual(choice.operations)
   expect(choiceDigest(known)).toBe(choiceDigest(choice))
   expect(() => left.settle(id, known)).toThrow(expect.objectContaining({ code: 'invalid_argument' }))

@@ -1,18 +1,18 @@
 /**
- * The conflicts of a replica, space by space. It paces how fast cases are written: when a partition heals, there may be a hundred thousand
- * of them.
+ * Manages the conflicts of a replica, per space. It throttles the writing of cases, because a healing partition may
+ * produce a hundred thousand of them.
  */
 import { equalBytes } from '../base/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
 import { Reader } from '../base/msgpack.ts'
 import type { RowRange, RowReader } from '../base/rows.ts'
 import type { ChangeSet } from '../crdt/change.ts'
-import type { Applied, Replica } from '../replica/replica.ts'
+import type { AppliedDelta, Replica } from '../replica/replica.ts'
 import { localKey, prefixRange } from '../replica/row-keys.ts'
 import type { Space } from '../replica/space.ts'
 import { Audit } from './record/audit.ts'
 import type { ConflictEvent } from './record/case-events.ts'
-import { ConflictJobs, noAbilities, type Abilities, type ConflictJob } from './decide/conflict-jobs.ts'
+import { ConflictJobs, noCapabilities, type ConflictCapabilities, type ConflictJob } from './decide/conflict-jobs.ts'
 import { pendingGroupPrefix } from './meaning/pending-groups.ts'
 import { heldRowPrefix } from './record/held-entries.ts'
 import type { CustomFunctions } from './rules/custom.ts'
@@ -23,41 +23,44 @@ export interface ConflictsConfig {
   readonly replica: Replica
   readonly rows: RowReader
   readonly node: string
-  /** The living members that hold a space, without this node. */
+  /** Returns the other live members that replicate a space. */
   holders(space: Space): readonly string[]
   event(event: ConflictEvent): void
-  /** False while many deltas, or a snapshot, still have to be sent to peers. */
+  /** Returns false while a large backlog of deltas, or a snapshot, is still being sent to peers. */
   isFluent?(): boolean
-  /** The endpoints outside of Skein that this node can call. */
-  readonly abilities?: Abilities | undefined
+  /** The external endpoints that this node can call. */
+  readonly abilities?: ConflictCapabilities | undefined
   workflow(event: WorkflowEvent): void
   readonly custom?: CustomFunctions | undefined
-  /** How long the audit is kept. Without it, its newest lines are. */
+  /** Retention period of the audit log. By default the newest lines are kept, regardless of age. */
   readonly auditMs?: number | undefined
-  /** A custom function was suspended, or declared rules lost to others. */
+  /** Called when a custom function is suspended, or when declared rules lose to another rule set. */
   failed?(error: SkeinError): void
 }
 
 export type WorkflowEvent =
-  /** This node has taken a job. It may begin with the job once the batch is on disk. */
+  /** This node has claimed a job, and may start it once the batch is durable. */
   | { readonly kind: 'job'; readonly job: ConflictJob; readonly batch: number }
-  /** The space has tasks for resolvers or actions. It is said again and again. */
+  /** The space has tasks for resolvers or actions. Emitted repeatedly. */
   | { readonly kind: 'outside'; readonly space: Space }
-  /** The space has groups of entries that wait for a detector of this node. */
+  /** The space has groups of entries waiting for one of this node's detectors. */
   | { readonly kind: 'detect'; readonly space: Space }
   /**
-   * Call `jobs.look` for every case of the space: a snapshot was merged, or the policies have changed. Also run the
-   * scans that `space.indexes` asks for.
+   * A snapshot was merged or the policies changed. The caller must call `jobs.look` for every case of the space, and
+   * run the scans that `space.indexes` requests.
    */
   | { readonly kind: 'survey'; readonly space: Space }
 
-/** The rows that `Conflicts.load` takes. */
+/** The rows to pass to `Conflicts.load`. */
 export const findingRows: RowRange = prefixRange(localKey('finding/'))
 export const pendingGroupRows: RowRange = prefixRange(pendingGroupPrefix)
 
-/** During a storm: how often to check whether the last cases are on disk and were sent, and the longest wait for that. */
+/**
+ * During a conflict storm: how often to check whether the previous cases are durable and sent, and the maximum wait for
+ * that.
+ */
 const paceMs = 5
-const longestWaitMs = 1_000
+const maxWaitMs = 1_000
 
 export class Conflicts {
   readonly #config: ConflictsConfig
@@ -65,8 +68,8 @@ export class Conflicts {
   readonly #toRepair = new Set<Space>()
   #spacesVersion = -1
   #wakeAt = Infinity
-  /** The batch and time of the last delta that was full of cases. */
-  #full = { batch: 0, atMs: -Infinity }
+  /** The batch and time of the last delta that was filled to capacity with cases. */
+  #lastFullDelta = { batch: 0, atMs: -Infinity }
   readonly jobs: ConflictJobs
   readonly audit: Audit
 
@@ -75,7 +78,7 @@ export class Conflicts {
     this.audit = new Audit(config.replica, config.rows, config)
     this.jobs = new ConflictJobs({
       ...config,
-      abilities: config.abilities ?? noAbilities,
+      abilities: config.abilities ?? noCapabilities,
       cases: (space) => this.cases(space),
       begin: (job, batch) => config.workflow({ kind: 'job', job, batch }),
       outside: (space) => config.workflow({ kind: 'outside', space }),
@@ -83,7 +86,7 @@ export class Conflicts {
   }
 
   get actions(): ReadonlySet<string> {
-    return (this.#config.abilities ?? noAbilities).actions
+    return (this.#config.abilities ?? noCapabilities).actions
   }
 
   get wakeAt(): number {
@@ -111,7 +114,7 @@ export class Conflicts {
     return this.of(space).cases
   }
 
-  /** The other living members that hold a space. */
+  /** Returns the other live members that replicate a space. */
   holders(space: Space): readonly string[] {
     return this.#config.holders(space)
   }
@@ -120,13 +123,13 @@ export class Conflicts {
     this.#wakeAt = Math.min(this.#wakeAt, atMs)
   }
 
-  /** Loads one row when the node starts, after the spaces were loaded. */
+  /** Loads one row at startup, after the spaces have been loaded. */
   load(key: Uint8Array, value: Uint8Array): void {
     const reader = new Reader(value)
     const name = reader.string()
     const generation = reader.uint()
     const space = this.#config.replica.find(name)
-    // The node stopped after the space was deleted, and before its rows were.
+    // The node stopped after deleting the space but before deleting its rows.
     if (space?.generation !== generation) return void this.#config.replica.keep(key.slice(), undefined)
     const { held, writer, groups } = this.of(space)
     if (equalBytes(key.subarray(0, pendingGroupPrefix.length), pendingGroupPrefix)) return groups.load(reader)
@@ -135,12 +138,15 @@ export class Conflicts {
     if (!isHeld || held.load(reader)) this.#wake(-Infinity)
   }
 
-  /** Call this when the node has loaded its rows, before any space changes: from here on their indexes are maintained. */
+  /**
+   * Starts maintaining the indexes of all spaces. Call this after the node has loaded its rows and before any space
+   * changes.
+   */
   start(): void {
     for (const space of this.#config.replica.spaces) this.of(space)
   }
 
-  applied(event: Applied, nowMs: number): void {
+  applied(event: AppliedDelta, nowMs: number): void {
     this.of(event.space).applied(event, nowMs)
   }
 
@@ -149,8 +155,8 @@ export class Conflicts {
   }
 
   /**
-   * Throws `entry_held` if a program's change concerns an entry that an open conflict holds, unless the change ends the
-   * violation behind that conflict. Throws `constraint_violation` if it breaks an invariant.
+   * Checks a local change. Throws `entry_held` if it touches an entry that an open conflict holds, unless it repairs
+   * the violation behind that conflict. Throws `constraint_violation` if it breaks an invariant.
    */
   admit(space: Space, change: ChangeSet): void {
     const { held, invariants } = this.of(space)
@@ -158,7 +164,7 @@ export class Conflicts {
     if (admission?.recordsEffect === true) return
     for (const { entry } of held.size === 0 ? [] : change.touched()) {
       const { key } = entry
-      const id = held.holderOf(key, (known) => admission?.repairs(known) === true)
+      const id = held.holderOf(key, (conflict) => admission?.repairs(conflict) === true)
       if (id === undefined) continue
       throw new SkeinError('entry_held', `${key} is held until conflict ${id} is settled`, { key, conflict: id })
     }
@@ -200,21 +206,22 @@ export class Conflicts {
     const mustWait = this.#mustWait(nowMs)
     let next = mustWait ? nowMs + paceMs : Infinity
     for (const conflicts of this.#spaces.values()) {
-      if (conflicts.write(nowMs, wallMs, mustWait)) this.#full = { batch: this.#config.replica.batch, atMs: nowMs }
+      if (conflicts.write(nowMs, wallMs, mustWait))
+        this.#lastFullDelta = { batch: this.#config.replica.batch, atMs: nowMs }
       if (!mustWait) next = Math.min(next, conflicts.writer.wakeAt, conflicts.invariants.wakeAt(nowMs))
     }
     this.#wakeAt = next
   }
 
   /**
-   * In a storm, more cases are written only when the last ones are on disk and were sent, or after `longestWaitMs`.
-   * Until then the findings take less memory than cases.
+   * Reports whether to hold back further cases. In a storm, they are written only once the previous ones are durable
+   * and sent, or after `maxWaitMs`. Findings take less memory than cases in the meantime.
    */
   #mustWait(nowMs: number): boolean {
-    return nowMs < this.#full.atMs + longestWaitMs && (this.awaitsStore || this.#config.isFluent?.() === false)
+    return nowMs < this.#lastFullDelta.atMs + maxWaitMs && (this.awaitsStore || this.#config.isFluent?.() === false)
   }
 
   get awaitsStore(): boolean {
-    return this.#full.batch > this.#config.replica.storedBatch
+    return this.#lastFullDelta.batch > this.#config.replica.storedBatch
   }
 }

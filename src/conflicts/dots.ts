@@ -1,5 +1,5 @@
 /** Dots as names, and as values in cells. */
-import { listIn, type Value } from '../base/value.ts'
+import { asList, type Value } from '../base/value.ts'
 import type { Dot, OriginId } from '../crdt/dot.ts'
 
 export function dotName({ origin, seq }: Dot): string {
@@ -15,8 +15,8 @@ export function dotValue({ origin, seq }: Dot): Value {
   return [origin, seq]
 }
 
-/** Undefined for a value that is no dot, which a faulty peer may have sent. */
-export function dotIn(value: Value | undefined): Dot | undefined {
+/** Parses a dot. Returns undefined for any other value, which a faulty peer may have sent. */
+export function parseDot(value: Value | undefined): Dot | undefined {
   return Array.isArray(value) ? dotOf(value[0], value[1]) : undefined
 }
 
@@ -27,6 +27,6 @@ export function dotOf(origin: unknown, seq: unknown): Dot | undefined {
     : undefined
 }
 
-export function dotsIn(value: Value | undefined): readonly Dot[] {
-  return listIn(value).flatMap((one) => dotIn(one) ?? [])
+export function parseDots(value: Value | undefined): readonly Dot[] {
+  return asList(value).flatMap((item) => parseDot(item) ?? [])
 }

@@ -1,4 +1,4 @@
-/** The system entries in which a space keeps its own conflicts, and the numbers of their types. */
+/** The keys of the system entries in which a space records its conflicts, and the ids of their types. */
 import type { TypeId } from '../crdt/merge-cell.ts'
 
 export const rulesKey = '\u0000rules'
@@ -16,7 +16,7 @@ export function caseIdOf(key: string): string | undefined {
   return key.startsWith(casePrefix) ? key.slice(casePrefix.length) : undefined
 }
 
-/** The entry that records how people and agents handle a case. */
+/** Returns the key of the entry that records how operators and agents triage a case. */
 export function queueKey(id: string): string {
   return queuePrefix + id
 }
@@ -34,7 +34,7 @@ export function threadKey(id: string): string {
 export const evidenceAgent = 'policy:evidence'
 /** The agent that restores a value after two decisions have each removed the pick of the other. */
 export const restoreAgent = 'policy:restore'
-/** The reason of a restoration whose case is open again. Such a value raises no further conflict. */
+/** The reason attached to a restoration whose case has reopened. Such a value raises no further conflict. */
 export const reopenedReason = 'two decisions picked different sides'
 
 /** These types are not in the table of types. A version that does not know them keeps their cells unchanged. */

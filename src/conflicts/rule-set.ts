@@ -1,26 +1,27 @@
 /**
- * The rules of a space, as its owner declares them and as one cell of a system entry, so that a set is always taken whole. The highest
- * version counts. Of two different sets with one version, the one with the greater bytes counts on every node.
+ * The rules of a space. The owner declares them as a set, which is stored in a single cell of a system entry so that it
+ * always replicates atomically. The highest version wins. Between two different sets with the same version, the one
+ * with the greater bytes wins on every node.
  */
 import { compareBytes, equalBytes } from '../base/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
-import { encodeValue, valueIn } from '../base/msgpack.ts'
+import { encodeValue, tryDecodeValue } from '../base/msgpack.ts'
 import { isObject, type Value } from '../base/value.ts'
 import { rootPath, type Sibling } from '../crdt/merge-cell.ts'
 import type { Cells, CrdtType } from '../crdt/type.ts'
-import { checkWorkflow, noWorkflow, ruleName, workflowIn } from './decide/policy.ts'
-import type { Workflow, WorkflowDeclaration } from './decide/policy.ts'
-import { belowLog } from './find/below-log.ts'
-import { unchecked } from './find/unchecked.ts'
+import { checkEscalationPolicy, defaultEscalationPolicy, ruleName, parseEscalationPolicy } from './decide/policy.ts'
+import type { EscalationPolicy, WorkflowDeclaration } from './decide/policy.ts'
+import { snapshotMergeRule } from './find/below-log.ts'
+import { uncheckedMergeRule } from './find/unchecked.ts'
 import { deletedSpace } from './record/rescued.ts'
 import { deciders, safeOutcomes, severities } from './rules/rule.ts'
 import type { ConflictRule, Decider, SafeOutcome, Severity } from './rules/rule.ts'
-import { raised } from './rules/meaning.ts'
+import { agentRaisedRule } from './rules/meaning.ts'
 import { question } from './rules/question.ts'
 import { ruleKind, ruleKinds } from './rules/all-rules.ts'
-import { invalidSetting, someText, type RuleSettings } from './rules/settings.ts'
-import { check, fitting, listOf, object, oneOf, text } from '../base/schema.ts'
+import { invalidSetting, nonEmptyString, type RuleSettings } from './rules/settings.ts'
+import { check, parseLenient, listOf, object, oneOf, string } from '../base/schema.ts'
 import { systemTypes } from './keys.ts'
 
 /** A rule as it is declared: its kind, with the settings of every rule and those of the kind. */
@@ -44,7 +45,7 @@ export interface RuleSet {
   readonly rules: readonly ConflictRule[]
   /** Names of rules that only a newer version can evaluate. */
   readonly notEvaluated: readonly string[]
-  readonly workflow: Workflow
+  readonly workflow: EscalationPolicy
   /** The encoded declaration, as it is stored. */
   readonly bytes: Uint8Array
 }
@@ -57,15 +58,18 @@ export interface LostRuleSet extends RuleSet {
 const common = {
   rule: oneOf(ruleKinds.map(({ name }) => name)),
   name: ruleName,
-  'prefix?': text,
-  'except?': listOf(someText),
+  'prefix?': string,
+  'except?': listOf(nonEmptyString),
   'severity?': oneOf(severities),
   'safe?': oneOf(safeOutcomes),
   'decides?': oneOf(deciders),
 }
 const commonSettings = object(common)
 
-/** Skein's own records under these prefixes are written concurrently by design, and their readers settle that. */
+/**
+ * Skein's own records under these prefixes are written concurrently by design, and their readers resolve the
+ * concurrency.
+ */
 const managedPrefixes = ['task/', 'seen/', 'rate/', 'memory/', 'writes/', 'history/ran/']
 
 /**
@@ -78,14 +82,14 @@ export const defaultRules: readonly RuleDeclaration[] = ['field', 'delete', 'cla
 
 export const defaultRuleSet: RuleSet = {
   version: 0,
-  rules: defaultRules.flatMap((rule) => ruleOf(rule.rule, { ...(rule as RuleSettings), name: rule.rule }) ?? []),
+  rules: defaultRules.flatMap((rule) => parseRule(rule.rule, { ...(rule as RuleSettings), name: rule.rule }) ?? []),
   notEvaluated: [],
-  workflow: noWorkflow,
+  workflow: defaultEscalationPolicy,
   bytes: new Uint8Array(0),
 }
 
-/** Checks a declaration, which comes from outside. Throws `invalid_argument` or `too_large`. */
-export function declareRules(declared: unknown, version: unknown = 1, beside: WorkflowDeclaration = {}): RuleSet {
+/** Validates an untrusted declaration and encodes it as a rule set. Throws `invalid_argument` or `too_large`. */
+export function declareRules(declared: unknown, version: unknown = 1, escalation: WorkflowDeclaration = {}): RuleSet {
   if (!Number.isSafeInteger(version) || (version as number) < 1) {
     throw invalidSetting('version', 'a whole number from 1 on')
   }
@@ -94,28 +98,37 @@ export function declareRules(declared: unknown, version: unknown = 1, beside: Wo
     throw new SkeinError('too_large', `a space has at most ${limits.rules} rules`, { limit: limits.rules })
   }
   const names = new Set<string>()
-  const rules = (declared as readonly unknown[]).map((one) => {
-    if (typeof one !== 'object' || one === null) throw invalidSetting('each rule', 'an object')
-    const given = { ...(one as RuleDeclaration), name: (one as RuleDeclaration).name ?? (one as RuleDeclaration).rule }
-    check(common.rule, given.rule, 'rule')
-    const kind = ruleKind(given.rule) as ConflictRule['kind']
+  const rules = (declared as readonly unknown[]).map((item) => {
+    if (typeof item !== 'object' || item === null) throw invalidSetting('each rule', 'an object')
+    const declaration = {
+      ...(item as RuleDeclaration),
+      name: (item as RuleDeclaration).name ?? (item as RuleDeclaration).rule,
+    }
+    check(common.rule, declaration.rule, 'rule')
+    const kind = ruleKind(declaration.rule) as ConflictRule['kind']
     const schema = object({ ...common, ...kind.settings })
-    check(schema, given)
-    if (names.has(given.name)) throw invalidSetting(`name ${given.name}`, 'different for each rule')
-    if (given.name === raised.name) throw invalidSetting('name', `different from ${raised.name}, which is reserved`)
-    names.add(given.name)
-    const defined = Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined))
-    // Decoding makes sure that the settings checked are those stored.
-    const stored = valueIn(encodeValue(defined as Value)) as RuleSettings
+    check(schema, declaration)
+    if (names.has(declaration.name)) throw invalidSetting(`name ${declaration.name}`, 'different for each rule')
+    if (declaration.name === agentRaisedRule.name)
+      throw invalidSetting('name', `different from ${agentRaisedRule.name}, which is reserved`)
+    names.add(declaration.name)
+    const defined = Object.fromEntries(Object.entries(declaration).filter(([, value]) => value !== undefined))
+    // Round-trip the settings, so that what is validated is exactly what is stored.
+    const stored = tryDecodeValue(encodeValue(defined as Value)) as RuleSettings
     check(schema, stored)
     kind.check?.(stored)
-    // `judged` tells other versions how the rule was understood here.
+    // `judged` tells other versions which revision of the rule's semantics was used here.
     const settings: RuleSettings = { ...stored, judged: kind.version }
     return settings
   })
-  const workflow = checkWorkflow(
-    beside,
-    names.add(belowLog.name).add(deletedSpace.name).add(unchecked.name).add(question.name).add(raised.name),
+  const workflow = checkEscalationPolicy(
+    escalation,
+    names
+      .add(snapshotMergeRule.name)
+      .add(deletedSpace.name)
+      .add(uncheckedMergeRule.name)
+      .add(question.name)
+      .add(agentRaisedRule.name),
   )
   const bytes = encodeValue({ version: version as number, rules, ...(workflow !== undefined && { workflow }) })
   if (bytes.length > limits.rulesBytes) {
@@ -124,13 +137,13 @@ export function declareRules(declared: unknown, version: unknown = 1, beside: Wo
   return readRules(bytes)
 }
 
-/** Whether both sets say the same, even if they were declared by different versions of Skein. */
-export function isSameSet(one: RuleSet, other: RuleSet): boolean {
-  return equalBytes(one.bytes, other.bytes) || equalBytes(withoutJudged(one), withoutJudged(other))
+/** Reports whether two sets are equivalent, even if different versions of Skein declared them. */
+export function isSameRuleSet(a: RuleSet, b: RuleSet): boolean {
+  return equalBytes(a.bytes, b.bytes) || equalBytes(withoutJudged(a), withoutJudged(b))
 }
 
 function withoutJudged({ bytes }: RuleSet): Uint8Array {
-  const value = valueIn(bytes)
+  const value = tryDecodeValue(bytes)
   if (!isObject(value) || !Array.isArray(value['rules'])) return bytes
   const rules = (value['rules'] as readonly Value[]).map((rule) => (isObject(rule) ? { ...rule, judged: 0 } : rule))
   return encodeValue({ ...value, rules })
@@ -138,25 +151,25 @@ function withoutJudged({ bytes }: RuleSet): Uint8Array {
 
 /** Reads a set. Invalid rules are not evaluated. */
 function readRules(bytes: Uint8Array): RuleSet {
-  const value = valueIn(bytes)
+  const value = tryDecodeValue(bytes)
   if (!isObject(value) || typeof value['version'] !== 'number' || !Array.isArray(value['rules'])) return defaultRuleSet
   const rules: ConflictRule[] = []
   const notEvaluated: string[] = []
-  for (const one of (value['rules'] as readonly Value[]).slice(0, limits.rules)) {
-    if (!isObject(one) || typeof one['name'] !== 'string') continue
-    const rule = ruleOf(one['name'], one)
-    if (rule === undefined) notEvaluated.push(one['name'])
+  for (const declaration of (value['rules'] as readonly Value[]).slice(0, limits.rules)) {
+    if (!isObject(declaration) || typeof declaration['name'] !== 'string') continue
+    const rule = parseRule(declaration['name'], declaration)
+    if (rule === undefined) notEvaluated.push(declaration['name'])
     else rules.push(rule)
   }
-  return { version: value['version'], rules, notEvaluated, workflow: workflowIn(value['workflow']), bytes }
+  return { version: value['version'], rules, notEvaluated, workflow: parseEscalationPolicy(value['workflow']), bytes }
 }
 
-function ruleOf(name: string, given: RuleSettings): ConflictRule | undefined {
-  const kind = typeof given['rule'] === 'string' ? ruleKind(given['rule']) : undefined
-  if (kind === undefined || Number(given['judged']) > kind.version) return undefined
-  const isOwn = (each: string): boolean => each in kind.settings || `${each}?` in kind.settings
-  const isCommon = (each: string): boolean => each === 'judged' || each in common || `${each}?` in common
-  const own = Object.entries(given).filter(([each]) => isOwn(each) || !isCommon(each))
+function parseRule(name: string, declaration: RuleSettings): ConflictRule | undefined {
+  const kind = typeof declaration['rule'] === 'string' ? ruleKind(declaration['rule']) : undefined
+  if (kind === undefined || Number(declaration['judged']) > kind.version) return undefined
+  const isOwn = (setting: string): boolean => setting in kind.settings || `${setting}?` in kind.settings
+  const isCommon = (setting: string): boolean => setting === 'judged' || setting in common || `${setting}?` in common
+  const own = Object.entries(declaration).filter(([setting]) => isOwn(setting) || !isCommon(setting))
   const settings = Object.fromEntries(own)
   try {
     check({ ...object(kind.settings), additionalProperties: true }, settings)
@@ -164,7 +177,7 @@ function ruleOf(name: string, given: RuleSettings): ConflictRule | undefined {
   } catch {
     return undefined
   }
-  const { severity, safe, decides, prefix = '', except = [] } = fitting(commonSettings, given) ?? {}
+  const { severity, safe, decides, prefix = '', except = [] } = parseLenient(commonSettings, declaration) ?? {}
   return {
     name,
     kind,
@@ -185,17 +198,17 @@ function winner(sets: readonly RuleSet[]): RuleSet {
   }, defaultRuleSet)
 }
 
-export function rulesIn(cells: Cells): RuleSet {
+export function readRuleSet(cells: Cells): RuleSet {
   return winner(cells.get(rootPath).map(({ value }) => readRules(value)))
 }
 
 /** The rule sets that lost. They stay stored until a node that has received all of them declares rules again. */
-export function lostRulesIn(cells: Cells): readonly LostRuleSet[] {
+export function listLostRuleSets(cells: Cells): readonly LostRuleSet[] {
   const sets = cells.get(rootPath).map((by) => ({ ...readRules(by.value), by }))
   if (sets.length < 2) return []
   const seen = [winner(sets)]
   return sets.filter((set) => {
-    if (set.version === 0 || seen.some((one) => isSameSet(one, set))) return false
+    if (set.version === 0 || seen.some((other) => isSameRuleSet(other, set))) return false
     seen.push(set)
     return true
   })
@@ -213,5 +226,5 @@ export const rulesType: CrdtType<RuleSet> = {
       },
     },
   },
-  read: (cells) => ({ value: rulesIn(cells), concurrent: [] }),
+  read: (cells) => ({ value: readRuleSet(cells), concurrent: [] }),
 }

@@ -1,27 +1,27 @@
-/** Conflicts and their decisions in words, for the console, the command line and the audit. */
+/** Formats conflicts and their decisions for the console, the command line and the audit log. */
 import { valueText } from '../base/readable.ts'
 import type { Dot } from '../crdt/dot.ts'
 import type { Conflict } from './decide/evidence.ts'
 import type { Choice, EntryOperation } from './record/choice.ts'
 import type { ConflictVerdict } from './record/verdicts.ts'
 
-export const safeWords: Readonly<Record<Conflict['safe'], string>> = {
+export const safeOutcomeLabels: Readonly<Record<Conflict['safe'], string>> = {
   'keep-both': 'both stand until somebody has decided',
   hold: 'its entries are held until somebody has decided',
   'keep-last': 'the newest is shown until somebody has decided',
 }
 
-export const decidesWords: Readonly<Record<Conflict['decides'], string>> = {
+export const deciderLabels: Readonly<Record<Conflict['decides'], string>> = {
   anyone: 'anyone may decide',
   agent: 'an agent may decide',
   person: 'a person is to decide',
 }
 
-export function isSameDot(one: Dot, other: Dot | undefined): boolean {
-  return one.origin === other?.origin && one.seq === other.seq
+export function isSameDot(dot: Dot, other: Dot | undefined): boolean {
+  return dot.origin === other?.origin && dot.seq === other.seq
 }
 
-/** A decision or a proposal. Its side has a number if the branches are given. */
+/** Describes a decision or proposal. If `branches` is given, the chosen side is identified by its number. */
 export function choiceText(
   { kind, branch, value, operations, action = '' }: Choice,
   branches: readonly { readonly dot: Dot }[] = [],
@@ -42,25 +42,25 @@ export function choiceText(
     case 'dismiss':
       return 'there was nothing to decide'
     default:
-      // Of a later version.
+      // A kind introduced by a later version.
       return kind
   }
 }
 
 function operationText({ key, type: _type, op, ...args }: EntryOperation): string {
-  const given = Object.entries(args).map(([name, value]) => `${name} ${valueText(value)}`)
-  return [key, op, ...given].join(' ')
+  const argumentTexts = Object.entries(args).map(([name, value]) => `${name} ${valueText(value)}`)
+  return [key, op, ...argumentTexts].join(' ')
 }
 
-/** The values that the differing cells of an open conflict show at present. */
+/** Describes the current values of the differing cells of an open conflict. */
 export function currentText({ differences }: Pick<Conflict, 'differences'>): string {
-  const shown = differences.flatMap(({ key, path, agreed, current }) => {
+  const values = differences.flatMap(({ key, path, agreed, current }) => {
     const newest = current.at(-1)
     if (agreed || newest === undefined) return []
     const name = Array.isArray(path) ? path.map(String).join('.') : key
     return `${name} ${newest.value === undefined ? '(long)' : valueText(newest.value)} by ${newest.agent}`
   })
-  return shown.join(', ')
+  return values.join(', ')
 }
 
 /** The agent or detector that raised a conflict, with its reason. */

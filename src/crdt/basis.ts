@@ -1,6 +1,7 @@
 /**
- * The write setting `basedOn`: the version of an entry that the writer read before it decided what to write. Changes
- * that other agents made after that read count as concurrent with the write, although the node already has them.
+ * Implements the `basedOn` write option: the version of an entry that the writer read before deciding what to write.
+ * Changes that other agents made after that read count as concurrent with the write, even though the node already has
+ * them.
  */
 import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
@@ -19,13 +20,13 @@ export interface ReadState {
   readonly digest: string
 }
 
-/** How many overwrites of one cell are followed back through the log. Untuned. */
+/** Maximum number of overwrites of one cell that are traced back through the log. Untuned. */
 const maxAncestorSteps = 64
 
 /** The part of a space that a basis needs. */
 interface Log {
   readonly vector: ReadonlyVector
-  /** Undefined if the delta has left the log. */
+  /** Returns undefined if the delta has been pruned from the log. */
   delta(dot: Dot): Delta | undefined
 }
 
@@ -45,7 +46,10 @@ export class Basis implements ReadState {
     this.#log = log
   }
 
-  /** Exact for live siblings. A version does not cover what had been removed before the read. */
+  /**
+   * Reports whether the writer had seen a write. Exact for live siblings only: a version does not cover what was
+   * removed before the read.
+   */
   knows(write: Dot & { readonly agent: string }): boolean {
     return write.agent === this.#agent || covers(this.heads, write)
   }
@@ -53,24 +57,25 @@ export class Basis implements ReadState {
   /** Whether the writer knows of any content of the entry, present or past. If not, it has nothing to delete. */
   knowsAnyOf(entry: Entry): boolean {
     if (this.heads.size > 0) return entry.types().length > 0
-    return siblingsIn(entry).some((sibling) => this.knows(sibling))
+    return listSiblings(entry).some((sibling) => this.knows(sibling))
   }
 
   /** The live writes that the writer does not know of, which its deletion must keep. */
   unknownIn(entry: Entry): readonly Dot[] {
-    const unknown = siblingsIn(entry).filter((sibling) => !this.knows(sibling))
+    const unknown = listSiblings(entry).filter((sibling) => !this.knows(sibling))
     return [...new Map(unknown.map((dot) => [`${dot.origin} ${dot.seq}`, dot])).values()]
   }
 
   /**
-   * The dots that a write supersedes in place of these siblings, which are those that it would name after a
-   * partition: each known sibling, and for an unknown one the known value that it overwrote. That value is no longer
-   * live, but it is the common ancestor in a conflict, and without it the removal of a field would leave no write.
+   * Returns the dots that a write supersedes, given a cell's siblings. They are the dots that it would name after a
+   * partition: each sibling that the writer had seen, and for an unseen one, the seen value that it overwrote. That
+   * value is no longer live, but it is the common ancestor in a conflict, and without it the removal of a field would
+   * produce no write.
    */
   superseded(type: TypeId, path: Path, siblings: Siblings): readonly Dot[] {
-    const known = new Map<string, Dot>()
+    const seenDots = new Map<string, Dot>()
     const unknown: Dot[] = []
-    const add = ({ origin, seq }: Dot): void => void known.set(`${origin} ${seq}`, { origin, seq })
+    const add = ({ origin, seq }: Dot): void => void seenDots.set(`${origin} ${seq}`, { origin, seq })
     for (const sibling of siblings) {
       if (this.knows(sibling)) add(sibling)
       else unknown.push(sibling)
@@ -79,7 +84,7 @@ export class Basis implements ReadState {
       const message = `basedOn: ${this.key} has ${unknown.length} concurrent values that this write has not seen; read it again`
       throw new SkeinError('too_large', message, { key: this.key })
     }
-    if (known.size > 0) return [...known.values()]
+    if (seenDots.size > 0) return [...seenDots.values()]
     for (let step = 0; step < Math.min(unknown.length, maxAncestorSteps); step++) {
       const dot = unknown[step] as Dot
       const delta = covers(this.heads, dot) ? undefined : this.#log.delta(dot)
@@ -89,11 +94,11 @@ export class Basis implements ReadState {
         unknown.push(...(write?.supersedes.slice(0, maxAncestorSteps) ?? []))
       }
     }
-    return [...known.values()]
+    return [...seenDots.values()]
   }
 }
 
-function siblingsIn(entry: Entry): readonly Sibling[] {
+function listSiblings(entry: Entry): readonly Sibling[] {
   return entry.types().flatMap((type) => [...entry.cells(type).all()].flatMap(([, siblings]) => siblings))
 }
 
@@ -111,8 +116,9 @@ export class Bases {
   }
 
   /**
-   * Call this before writing to an entry. Throws `behind` if the version was read on a node that is ahead of this one:
-   * values that had been overwritten there are still live here, and would be taken for unseen changes.
+   * Returns the basis for an entry. Call this before writing to it. Throws `behind` if the version was read on a node
+   * that is ahead of this one, because values overwritten there are still live here and would be mistaken for unseen
+   * changes.
    */
   use(key: string): Basis | undefined {
     const version = versionFor(this.#basedOn, key)

@@ -9,7 +9,9 @@ import { assert } from '../base/assert.ts'
 export const ticksPerMs = 2048
 /** The last time that fits: in the year 2109. */
 export const maxTime: number = 2 ** 53 - 1
-/** Later wall times are wrong and count as this one. That leaves a day of ticks before the end. */
+/**
+ * Later wall-clock times are assumed to be wrong and are clamped to this, which leaves a day of ticks before `maxTime`.
+ */
 const maxWall: number = maxTime - 86_400_000 * ticksPerMs
 /** How far a remote time may push the local clock ahead of the wall clock. 60 s is common practice. */
 export const maxAheadMs = 60_000
@@ -43,8 +45,8 @@ export class HybridClock {
   }
 
   /**
-   * Learns of a remote time. The local clock follows only up to a bound ahead of the wall clock, so that one runaway
-   * clock does not drag the fleet along. The delta that carried the time is still applied.
+   * Observes a remote timestamp. The local clock follows it only up to `maxAheadMs` past the wall clock, so that one
+   * runaway clock does not drag the fleet along. The delta that carried the timestamp is still applied.
    */
   witness(time: number, nowMs: number): void {
     const bound = (Math.floor(nowMs) + maxAheadMs) * ticksPerMs

@@ -5,9 +5,9 @@ import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
 import { Writer, encodeValue } from '../base/msgpack.ts'
 import { pathOf } from './merge-cell.ts'
-import { advanceChain, decodeDelta, encodeDelta, follows, linkTo, startChain } from './delta.ts'
+import { advanceChain, decodeDelta, encodeDelta, extendsChain, linkTo, startChain } from './delta.ts'
 import type { CellWrite, Delta } from './delta.ts'
-import { bytesOf, originId } from './dot.ts'
+import { originToBytes, originId } from './dot.ts'
 import { fc } from '../../test/support/fast-check.ts'
 import { sized } from '../../test/support/random-runs.ts'
 
@@ -170,14 +170,14 @@ describe('the chain', () => {
     expect(new Set(chains.map(String)).size).toBe(4)
     const [chain] = chains as [Uint32Array]
     const link = linkTo(chain)
-    expect(follows({ ...delta, ...link }, chain)).toBe(true)
+    expect(extendsChain({ ...delta, ...link }, chain)).toBe(true)
     advanceChain(chain, encodeDelta({ ...delta, ...link }))
-    expect(follows({ ...delta, ...link }, chain)).toBe(false)
+    expect(extendsChain({ ...delta, ...link }, chain)).toBe(false)
   })
 })
 
 test('the bytes of each origin in a large space are computed once', () => {
   const origins = Array.from({ length: 10_000 }, (_, at) => originId(at.toString(16).padStart(32, 'e')))
-  const made = origins.map((origin) => bytesOf(origin))
-  expect(origins.filter((origin, at) => bytesOf(origin) !== made[at])).toEqual([])
+  const made = origins.map((origin) => originToBytes(origin))
+  expect(origins.filter((origin, at) => originToBytes(origin) !== made[at])).toEqual([])
 })

@@ -96,7 +96,7 @@ export function linkTo(chain: Chain): Link {
   return { linkHigh: (chain[0] as number) | 0, linkLow: (chain[1] as number) | 0 }
 }
 
-export function follows({ linkHigh, linkLow }: Link, chain: Chain): boolean {
+export function extendsChain({ linkHigh, linkLow }: Link, chain: Chain): boolean {
   return linkHigh === ((chain[0] as number) | 0) && linkLow === ((chain[1] as number) | 0)
 }
 
@@ -106,8 +106,8 @@ const references = new Map<OriginId, number>()
 
 function reference(origin: OriginId, own: OriginId): number {
   if (origin === own) return 0
-  const known = references.get(origin)
-  if (known !== undefined) return known
+  const existing = references.get(origin)
+  if (existing !== undefined) return existing
   foreign.push(origin)
   references.set(origin, foreign.length)
   return foreign.length
@@ -187,10 +187,10 @@ export function bytesToWrite(key: string, name: string, value: Uint8Array | unde
 const maxSeq = Number.MAX_SAFE_INTEGER
 
 /**
- * The origins of the delta that is being decoded, its own first. Foreign origins must be listed in the order of first use;
- * `usedOrigins` is how many foreign ones were used so far.
+ * The origins of the delta being decoded, its own first. Foreign origins must be listed in order of first use;
+ * `usedOrigins` counts those used so far.
  */
-const named: OriginId[] = []
+const decodedOrigins: OriginId[] = []
 let usedOrigins = 0
 
 function readDots(reader: Reader): readonly Dot[] {
@@ -199,9 +199,12 @@ function readDots(reader: Reader): readonly Dot[] {
   const dots: Dot[] = []
   for (; left > 0; left -= 2) {
     if (left === 1) reader.fail('half a dot')
-    const place = reader.uint(named.length - 1)
-    if (place > usedOrigins && ++usedOrigins !== place) reader.fail('origins out of their order of use')
-    dots.push({ origin: named[place] as OriginId, seq: reader.uint(maxSeq) || reader.fail('sequences start at 1') })
+    const index = reader.uint(decodedOrigins.length - 1)
+    if (index > usedOrigins && ++usedOrigins !== index) reader.fail('origins out of their order of use')
+    dots.push({
+      origin: decodedOrigins[index] as OriginId,
+      seq: reader.uint(maxSeq) || reader.fail('sequences start at 1'),
+    })
   }
   return dots
 }
@@ -216,12 +219,12 @@ function readKey(reader: Reader): string {
 const linearOrigins = 8
 
 function readOthers(reader: Reader, count: number): void {
-  const known = count > linearOrigins ? new Set(named) : undefined
+  const seen = count > linearOrigins ? new Set(decodedOrigins) : undefined
   for (let left = count; left > 0; left--) {
     const other = readOrigin(reader)
-    if (known?.has(other) ?? named.includes(other)) reader.fail('an origin named twice')
-    known?.add(other)
-    named.push(other)
+    if (seen?.has(other) ?? decodedOrigins.includes(other)) reader.fail('an origin named twice')
+    seen?.add(other)
+    decodedOrigins.push(other)
   }
 }
 
@@ -239,8 +242,8 @@ export function decodeDelta(origin: OriginId, seq: number, bytes: Uint8Array): D
   const linkHigh = reader.word() | 0
   const linkLow = reader.word() | 0
   // Skip this if it changes nothing: setting a length takes as long as decoding a field.
-  if (named.length > 1) named.length = 1
-  named[0] = origin
+  if (decodedOrigins.length > 1) decodedOrigins.length = 1
+  decodedOrigins[0] = origin
   usedOrigins = 0
   const others = reader.array()
   if (others > 0) readOthers(reader, others)
@@ -317,7 +320,7 @@ export function decodeDelta(origin: OriginId, seq: number, bytes: Uint8Array): D
  * `seen` is everything that the origin's earlier deltas had seen. The verdict depends only on the origin's chain, so
  * all replicas agree. A void delta advances the vector and the chain, but changes no cell.
  */
-export function voidBecause(delta: Delta, seen: Seen): string | undefined {
+export function voidReason(delta: Delta, seen: Seen): string | undefined {
   const { origin, context, clears, writes } = delta
   for (const dot of context) {
     if (dot.origin === origin) return 'the context names the origin of the delta'

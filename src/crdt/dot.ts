@@ -1,4 +1,7 @@
-/** Dots, origins and vectors: they name writes and record which have been seen. Nothing here knows a CRDT type. */
+/**
+ * Dots, origins and version vectors, which identify writes and record which have been seen. Nothing here depends on a
+ * CRDT type.
+ */
 import { assert } from '../base/assert.ts'
 import { fromHex, idText } from '../base/bytes.ts'
 import { limits } from '../base/limits.ts'
@@ -6,8 +9,8 @@ import type { Reader, Writer } from '../base/msgpack.ts'
 
 declare const originBrand: unique symbol
 /**
- * One writer in a vector: a node in one incarnation. 32 hexadecimal digits: 8 bytes of the node's identity, then 8
- * random bytes for the incarnation. It is a string, so that equal origins compare quickly.
+ * One writer in a version vector: a node in one epoch. It has 32 hexadecimal digits: 8 bytes of the node's identity,
+ * then 8 random bytes for the epoch. It is a string so that equal origins compare quickly.
  */
 export type OriginId = string & { readonly [originBrand]: true }
 
@@ -18,7 +21,7 @@ export function originId(text: string): OriginId {
   return text as OriginId
 }
 
-/** The part of an origin that is the same in all incarnations of a node. */
+/** Returns the part of an origin that is the same in all epochs of a node. */
 export function nodeOf(origin: OriginId): string {
   return origin.slice(0, 16)
 }
@@ -34,7 +37,7 @@ export function compareDots(a: Dot, b: Dot): number {
   return a.seq - b.seq
 }
 
-/** Maps an origin to the highest contiguous sequence that was applied. A missing origin means 0. */
+/** A version vector. Maps each origin to the highest contiguous sequence number applied. A missing origin means 0. */
 export type Vector = Map<OriginId, number>
 export type ReadonlyVector = ReadonlyMap<OriginId, number>
 
@@ -45,18 +48,18 @@ export function covers(vector: Seen, dot: Dot): boolean {
   return dot.seq <= (vector.get(dot.origin) ?? 0)
 }
 
-/** Raises each origin in `into` to at least its sequence in `from`. */
-export function raise(into: Vector, from: ReadonlyVector): void {
+/** Merges `from` into `into` by taking the pointwise maximum. */
+export function joinVector(into: Vector, from: ReadonlyVector): void {
   for (const [origin, seq] of from) if (seq > (into.get(origin) ?? 0)) into.set(origin, seq)
 }
 
-/** A cache with room for all origins of a space. They are visited in order, so a smaller cache would never hit. */
+/** A cache large enough for all origins of a space. They are visited in order, so a smaller cache would never hit. */
 const bytesOfOrigin = new Map<OriginId, Uint8Array>()
 let latest: OriginId | undefined
 let latestBytes: Uint8Array = new Uint8Array(0)
 
 /** The 16 bytes of an origin. The array is shared: do not change it. */
-export function bytesOf(origin: OriginId): Uint8Array {
+export function originToBytes(origin: OriginId): Uint8Array {
   if (origin === latest) return latestBytes
   let bytes = bytesOfOrigin.get(origin)
   if (bytes === undefined) {
@@ -70,7 +73,7 @@ export function bytesOf(origin: OriginId): Uint8Array {
 }
 
 export function writeOrigin(writer: Writer, origin: OriginId): void {
-  writer.bin(bytesOf(origin))
+  writer.bin(originToBytes(origin))
 }
 
 export function readOrigin(reader: Reader): OriginId {

@@ -1,7 +1,7 @@
 /**
- * Summarises siblings: the newest write, and the highest sequence per origin. This names the version that readers
- * see. A digest over the cells tells two states of an entry apart that have the same newest dots, which happens after
- * a removal. It is a sum, so that the parts of a large entry can be added separately.
+ * Summarises a set of siblings as the newest write and the highest sequence number per origin, which identify the
+ * version that readers see. A digest over the cells distinguishes two states of an entry that have the same newest
+ * dots, as happens after a removal. The digest is a sum, so the parts of a large entry can be added separately.
  */
 import { checksum32 } from '../base/hash.ts'
 import { utf8 } from '../base/bytes.ts'
@@ -11,8 +11,8 @@ import type { OriginId } from './dot.ts'
 export class Latest {
   last: Sibling | undefined = undefined
   readonly heads: Map<OriginId, number> = new Map()
-  #one = 0
-  #other = 0
+  #sumA = 0
+  #sumB = 0
 
   add(siblings: Siblings): void {
     for (const sibling of siblings) {
@@ -24,8 +24,8 @@ export class Latest {
   /** Adds a cell to the digest too. `name` is its cellKey. */
   addCell(name: string, siblings: Siblings): void {
     this.add(siblings)
-    one = 0x811c9dc5
-    other = 0x2f0b4a27
+    laneA = 0x811c9dc5
+    laneB = 0x2f0b4a27
     for (let i = 0; i < name.length; i++) mixWord(name.charCodeAt(i))
     for (const { origin, seq } of siblings) {
       mixWord(hashOf(origin))
@@ -33,20 +33,20 @@ export class Latest {
       mixWord(Math.floor(seq / 2 ** 32))
     }
     mixWord(-1)
-    this.#one = (this.#one + one) | 0
-    this.#other = (this.#other + other) | 0
+    this.#sumA = (this.#sumA + laneA) | 0
+    this.#sumB = (this.#sumB + laneB) | 0
   }
 
   join(more: Latest): void {
     if (more.last !== undefined) this.add([more.last])
     for (const [origin, seq] of more.heads) this.#raise(origin, seq)
-    this.#one = (this.#one + more.#one) | 0
-    this.#other = (this.#other + more.#other) | 0
+    this.#sumA = (this.#sumA + more.#sumA) | 0
+    this.#sumB = (this.#sumB + more.#sumB) | 0
   }
 
   /** Covers all cells that were added with `addCell`. */
   get digest(): string {
-    return lane(this.#one) + lane(this.#other)
+    return lane(this.#sumA) + lane(this.#sumB)
   }
 
   #raise(origin: OriginId, seq: number): void {
@@ -55,14 +55,14 @@ export class Latest {
 }
 
 /** Two lanes of FNV-1a over 32-bit words, with the high bits folded back. */
-let one = 0
-let other = 0
+let laneA = 0
+let laneB = 0
 
 function mixWord(word: number): void {
-  one = Math.imul(one ^ word, 0x01000193)
-  one ^= one >>> 15
-  other = Math.imul(other ^ word, 0x85ebca6b)
-  other ^= other >>> 13
+  laneA = Math.imul(laneA ^ word, 0x01000193)
+  laneA ^= laneA >>> 15
+  laneB = Math.imul(laneB ^ word, 0x85ebca6b)
+  laneB ^= laneB >>> 13
 }
 
 /** Seven digits in base 36. Each write returns two of them, and `toString(36)` would take ten times as long. */

@@ -1,9 +1,9 @@
 /**
- * The cell is the unit that is merged. It is named by (entry, type, path) and holds its live *siblings*. Every CRDT
- * type is a view over cells, and this file has everything that merging needs.
+ * The cell is the unit of merging. It is identified by (entry, type, path) and holds its live *siblings*. Every CRDT
+ * type is a view over cells, and this file contains everything that merging needs.
  *
- * The rule (DottedDB; Gonçalves et al., 2017; see docs/internals/decisions/cells.md): if a replica has seen a dot and no longer
- * holds its sibling, the sibling was removed for good. So removals need no tombstones.
+ * The rule (DottedDB; Gonçalves et al., 2017; see docs/internals/decisions/cells.md): if a replica has seen a dot and
+ * no longer holds its sibling, the sibling was removed permanently. Removals therefore need no tombstones.
  */
 import { binaryString, fromBinaryString } from '../base/bytes.ts'
 import { decodeValue, encodeValue } from '../base/msgpack.ts'
@@ -14,8 +14,8 @@ import { covers, type Dot, type OriginId, type ReadonlyVector } from './dot.ts'
 export type TypeId = number
 
 /**
- * The place of a cell in its entry: the canonical bytes of a value, as a binary string. That makes it a map key, and
- * JavaScript's string order equals the byte order.
+ * The location of a cell in its entry: the canonical bytes of a value, as a binary string. This makes it usable as a
+ * map key, and JavaScript's string order equals the byte order.
  */
 export type Path = string
 
@@ -67,13 +67,13 @@ export function sameDot(a: Dot, b: Dot): boolean {
 }
 
 export function hasDot(dots: readonly Dot[], dot: Dot): boolean {
-  if (dots.length > linearDots) return seqIndexOf(dots).get(dot.origin)?.has(dot.seq) === true
+  if (dots.length > maxLinearSearchDots) return seqIndexOf(dots).get(dot.origin)?.has(dot.seq) === true
   for (const other of dots) if (sameDot(other, dot)) return true
   return false
 }
 
-/** Up to this many dots are compared one by one. A guess. */
-const linearDots = 16
+/** Lists of up to this many dots are searched linearly. Untuned. */
+const maxLinearSearchDots = 16
 
 interface SeqIndex {
   readonly of: Map<OriginId, Set<number>>
@@ -102,9 +102,9 @@ function seqIndexOf(dots: readonly Dot[]): SeqIndex['of'] {
  */
 export function writeCell(siblings: Siblings, superseded: readonly Dot[], written: Sibling | undefined): Siblings {
   if (siblings.length === 0) return written === undefined ? noSiblings : [written]
-  const kept = siblings.filter((sibling) => !hasDot(superseded, sibling))
-  if (written !== undefined) insertSibling(kept, written)
-  return kept.length === 0 ? noSiblings : kept
+  const remaining = siblings.filter((sibling) => !hasDot(superseded, sibling))
+  if (written !== undefined) insertSibling(remaining, written)
+  return remaining.length === 0 ? noSiblings : remaining
 }
 
 function insertSibling(siblings: Sibling[], written: Sibling): void {

@@ -31,7 +31,7 @@ export function encodeSnapshot(
   const agentNames = [...agents.keys()].sort(compareUtf8)
   for (const [at, agent] of agentNames.entries()) agents.set(agent, at)
   const origins = [...vector.keys()].sort()
-  const places = new Map(origins.map((origin, at) => [origin, at]))
+  const originIndexes = new Map(origins.map((origin, at) => [origin, at]))
   let items = 0
   let key = ''
   let type = 0
@@ -66,7 +66,7 @@ export function encodeSnapshot(
         items++
       }
       if ((head & sameOrigin) === 0) {
-        body.number(places.get(sibling.origin) as number)
+        body.number(originIndexes.get(sibling.origin) as number)
         items++
       }
       body.number(sibling.seq - (seqs.get(sibling.origin) ?? 0))
@@ -103,7 +103,7 @@ export function encodeSnapshot(
 export function decodeSnapshot(
   bytes: Uint8Array,
   vector: Vector,
-  each: (key: string, type: TypeId, path: Path, sibling: Sibling) => void,
+  visit: (key: string, type: TypeId, path: Path, sibling: Sibling) => void,
 ): void {
   const reader: Reader = new Reader(bytes)
   if (reader.array() !== 4) reader.fail('a snapshot has four parts')
@@ -162,7 +162,7 @@ export function decodeSnapshot(
     }
     last = { origin, seq, time, agent, value, expires }
     seqs.set(origin, seq)
-    each(key, type, path, last)
+    visit(key, type, path, last)
   }
   if (left !== 0) reader.fail('half an item')
   reader.finish()

@@ -1,6 +1,6 @@
 /**
- * Versions, with which programs name what they have read or written. A version is the newest dot of each contributing
- * origin, as text.
+ * Versions, by which applications identify what they have read or written. A version is the newest dot of each
+ * contributing origin, encoded as a string.
  */
 import type { Dot, OriginId } from './dot.ts'
 
@@ -8,7 +8,7 @@ const dotPattern = /^([0-9a-f]{32})-([0-9a-z]{1,11})$/
 
 /** Formats the highest sequence per origin, sorted by origin. */
 export function versionOf(heads: ReadonlyMap<string, number>): string {
-  // The usual case: one writer.
+  // The common case: one writer.
   if (heads.size === 1) for (const [origin, seq] of heads) return `${origin}-${seq.toString(36)}`
   return [...heads]
     .sort(([a], [b]) => (a < b ? -1 : 1))
@@ -16,7 +16,7 @@ export function versionOf(heads: ReadonlyMap<string, number>): string {
     .join('_')
 }
 
-/** Undefined if the text is not a version. */
+/** Parses a version, or returns undefined if the string is malformed. */
 export function dotsOf(version: string): readonly Dot[] | undefined {
   if (version === '') return []
   const dots: Dot[] = []

@@ -3,14 +3,14 @@ import { limits } from '../base/limits.ts'
 import type { Dot, NodeId, SpaceId } from '../wire/frame.ts'
 import { Broadcast, lanBroadcast, type BroadcastInput, type BroadcastOutput } from './broadcast.ts'
 import { nodeId, originOf, type Overlay, Overlays, space } from '../../test/support/gossip/fleet.test-kit.ts'
-import { Roster, rings } from './roster.ts'
+import { NeighbourRings, rings } from './roster.ts'
 import { fc } from '../../test/support/fast-check.ts'
 
 const other = '00000000000000bb' as SpaceId
 
 /** A machine with links to members that do not exist. */
 function alone(count: number, spacesOf: (at: number) => SpaceId[] = () => [space]) {
-  const roster = new Roster()
+  const roster = new NeighbourRings()
   const self = { node: nodeId(0), zone: '', spaces: new Set([space, other]), dialable: true }
   for (let at = 1; at <= count; at++) {
     roster.set({ node: nodeId(at), zone: '', spaces: new Set(spacesOf(at)), dialable: true })

@@ -1,72 +1,77 @@
 /**
- * Spreads new deltas to all members that hold their space. A peer gets either the delta itself (a push) or only its name (a
- * notice).
+ * Disseminates new deltas to every member that replicates their space. A peer receives either the delta itself (a push)
+ * or only its dot (an IHAVE, the `notice` frame).
  *
- * In a space of up to 32 members, a mesh, the writer pushes to all of them: one hop. Larger spaces use Plumtree (Leitão,
- * Pereira, Rodrigues, 2007) over the neighbours on the roster's rings. Deltas first flood all links. A link that brings only
- * duplicates of a writer's deltas is pruned for that writer, and the links that are left form a tree. Each writer has a tree of
- * its own, because a tree that was built for another root takes twice the hops. Writers beyond a limit share one. Links that do
- * not push carry notices. A notice has the highest sequence of each origin, so a pull asks for a range, which any peer can
- * answer without keeping messages.
+ * A space of up to 32 members is a full mesh: the writer pushes to every member, in one hop. Larger spaces use Plumtree
+ * (Leitão, Pereira, Rodrigues, 2007) over the neighbours on the hash rings (roster.ts). Deltas initially flood all
+ * links. A link that delivers only duplicates of a writer's deltas is pruned for that writer, and the remaining links
+ * form a broadcast tree. Each writer has its own tree, because a tree built for another root takes twice the hops;
+ * writers beyond a limit share one. Links that do not push carry IHAVEs. An IHAVE lists the highest sequence number per
+ * origin, so a pull requests a range, which any peer can serve without a message cache.
  *
- * Repair works the same in both forms. A node that got a notice but not the delta waits for some measured hops. Then it pulls
- * the delta from a peer that sent the notice, and that peer pushes to it from then on (a graft). In a mesh, each node sends
- * notices to its neighbours on one ring. So if the link between two nodes is down, a third node bridges it.
+ * Repair is the same in both topologies. A node that receives an IHAVE but not the delta waits a few measured hop
+ * delays, then pulls the delta from a peer that announced it, and that peer pushes to it from then on (a graft). In a
+ * mesh, each node sends IHAVEs to its neighbours on one ring, so a third node bridges a failed link between two others.
  *
- * The caller decides whether a delta is new, answers pulls and reads the deltas to push. Members that were away catch up by
- * anti-entropy. Queues are in queue.ts.
+ * The caller decides whether a delta is new, serves pulls, and reads the deltas to push. Members that were unreachable
+ * catch up through anti-entropy. Send queues are in queue.ts.
  */
 import { assert } from '../base/assert.ts'
 import { limits } from '../base/limits.ts'
-import type { Dot, NodeId, SeqNotice, OriginId, Prune, Pull, SpaceId } from '../wire/frame.ts'
-import { rings, type Roster, type RosterMember } from './roster.ts'
-import { mostDuplicates, slots } from './tree.ts'
-import { View, type Gap } from './view.ts'
+import type { Dot, NodeId, IHave, OriginId, Prune, Pull, SpaceId } from '../wire/frame.ts'
+import { rings, type NeighbourRings, type RingMember } from './roster.ts'
+import { maxDuplicates, slots } from './tree.ts'
+import { OverlayView, type Gap } from './view.ts'
 
 export const lanBroadcast = {
-  /** In a space with up to this many members, each writer pushes to all others. Measured: under load, trees win from about 30. */
+  /**
+   * Maximum size of a space in which every writer pushes to all other members. Measured: under load, trees win from
+   * about 30.
+   */
   meshMembers: 32,
-  /** How long notices gather before they are sent. Other systems use 50 to 100 ms. */
+  /** How long IHAVEs are batched before sending. Other systems use 50 to 100 ms. */
   noticeMs: 80,
   /**
-   * Replaces `noticeMs` in a mesh, where each writer pushes to all members. Only two nodes without a link need notices there, until a third
-   * one passes on deltas between them. Sent sooner, there would be as many notices as deltas. A guess: well below the interval of
-   * anti-entropy.
+   * Replaces `noticeMs` in a mesh. There, IHAVEs matter only for two nodes without a link, until a third relays deltas
+   * between them. A shorter delay would produce as many IHAVEs as deltas. Untuned: well below the anti-entropy
+   * interval.
    */
   meshNoticeMs: 400,
-  /** A peer whose pushes are redundant is pruned after this many duplicates. Other systems use 3 to 5. The counter ends at 3. */
+  /**
+   * Number of duplicates after which a redundant peer is pruned. Other systems use 3 to 5; the counter cannot exceed 3.
+   */
   pruneAfter: 3,
-  /** The wait between a notice and its pull, in measured hops. Other systems use 2 to 3. */
+  /** The delay between an IHAVE and its pull, in measured hops. Other systems use 2 to 3. */
   graftHops: 2.5,
-  /** The delay of a hop until one is measured. A guess: a slow LAN, or a near region. */
+  /** The initial estimate of a hop's delay. Untuned: a slow LAN or a nearby region. */
   hopMs: 30,
   leastGraftMs: 20,
   mostGraftMs: 1000,
   /**
-   * The shortest timeout of a pull; it doubles with each retry. Measured with a loss of one message in ten: 99 of 100 deltas are
-   * everywhere within two rounds of anti-entropy. With 500 ms they are not.
+   * The minimum pull timeout, which doubles with each retry. Measured at 10% message loss: 99% of deltas reach every
+   * node within two anti-entropy rounds. At 500 ms they do not.
    */
   pullMs: 250,
-  /** Pulls for one gap, before it is left to anti-entropy. */
+  /** Maximum pulls for one gap before it is left to anti-entropy. */
   pulls: 3,
 }
 
 export type BroadcastTiming = Readonly<typeof lanBroadcast>
 
 interface BroadcastConfig {
-  readonly self: RosterMember
+  readonly self: RingMember
   /** Alive and suspect members. The caller updates it, and then sends the input `roster`. */
-  readonly roster: Roster
+  readonly roster: NeighbourRings
   /** The highest sequence of the origin that is applied here, or 0. */
   readonly applied: (space: SpaceId, origin: OriginId) => number
   readonly timing?: Partial<BroadcastTiming>
 }
 
-export type BroadcastFrame = SeqNotice | Pull | Prune
+export type BroadcastFrame = IHave | Pull | Prune
 
 export type BroadcastInput =
   | { readonly kind: 'timer' }
-  /** This node now holds the space, or no longer does. */
+  /** This node started (`hold`) or stopped (`drop`) replicating the space. */
   | { readonly kind: 'hold'; readonly space: SpaceId }
   | { readonly kind: 'drop'; readonly space: SpaceId }
   | { readonly kind: 'roster' }
@@ -74,7 +79,9 @@ export type BroadcastInput =
   | { readonly kind: 'linked'; readonly node: NodeId }
   /** The last link to the node is down. `failed`: the node could not be dialled. */
   | { readonly kind: 'unlinked'; readonly node: NodeId; readonly failed: boolean }
-  /** A delta was applied here for the first time. Pushed deltas are passed on; for others, peers only get notices. */
+  /**
+   * A delta was applied here for the first time. Pushed deltas are forwarded; others are only announced with IHAVEs.
+   */
   | {
       readonly kind: 'applied'
       readonly space: SpaceId
@@ -86,7 +93,7 @@ export type BroadcastInput =
       /** The number of hops that a pushed delta took. */
       readonly hops?: number
     }
-  /** A pushed delta was already applied, or already waits here. */
+  /** A pushed delta was already applied or is already in the causal buffer. */
   | {
       readonly kind: 'duplicate'
       readonly space: SpaceId
@@ -96,7 +103,7 @@ export type BroadcastInput =
     }
   /** A delta has arrived but cannot be applied yet, because earlier ones are missing. */
   | { readonly kind: 'held'; readonly space: SpaceId; readonly dot: Dot; readonly from: NodeId }
-  /** A delta has arrived in a short form that refers to something unknown here. It counts as a notice. */
+  /** A delta arrived in a compact encoding that references unknown context. It is treated as an IHAVE. */
   | { readonly kind: 'unread'; readonly space: SpaceId; readonly dot: Dot; readonly from: NodeId }
   /** A frame has arrived from a peer. If it is a pull, the caller also sends the deltas. */
   | { readonly kind: 'message'; readonly from: NodeId; readonly frame: BroadcastFrame }
@@ -111,28 +118,31 @@ export type BroadcastOutput =
       readonly sizeBytes: number
     }
   | { readonly kind: 'send'; readonly to: NodeId; readonly frame: BroadcastFrame }
-  /** Keep a link to the node, and retry, until `disconnect`. The link may then stay for other reasons. */
+  /** Maintain a link to the node, with retries, until `disconnect`. The link may then remain for other reasons. */
   | { readonly kind: 'connect'; readonly node: NodeId }
   | { readonly kind: 'disconnect'; readonly node: NodeId }
 
-/** Unreachable members on each side of a ring that are still dialled, besides the neighbour that replaces them. */
-const failedRetried = 2
-/** The weight of a new measurement of the hop. From TCP. */
+/**
+ * Number of unreachable members in each ring direction that are still dialled, besides the neighbour that replaces
+ * them.
+ */
+const maxFailedRetried = 2
+/** EWMA weight of a new hop delay sample. From TCP. */
 const smoothing = 1 / 8
-/** Peers that are remembered as sources for one gap. */
-const sourcesKept = 4
+/** Maximum peers remembered as sources for one gap. */
+const maxGapSources = 4
 
 export class Broadcast {
-  readonly #self: RosterMember
-  readonly #roster: Roster
+  readonly #self: RingMember
+  readonly #roster: NeighbourRings
   readonly #applied: BroadcastConfig['applied']
   readonly #timing: BroadcastTiming
-  readonly #views = new Map<SpaceId, View>()
+  readonly #views = new Map<SpaceId, OverlayView>()
   readonly #links = new Set<NodeId>()
   readonly #failed = new Set<NodeId>()
-  #wanted = new Set<NodeId>()
-  /** Views with notices to send or gaps to close. */
-  readonly #busy = new Set<View>()
+  #desiredLinks = new Set<NodeId>()
+  /** Views with IHAVEs to send or gaps to close. */
+  readonly #busy = new Set<OverlayView>()
   /** The version of the roster from which neighbours were last chosen. */
   #chosenAt = -1
   /** The measured delay of one hop. */
@@ -149,7 +159,7 @@ export class Broadcast {
     this.#timing = { ...lanBroadcast, ...timing }
     this.hopMs = this.#timing.hopMs
     assert(this.#timing.meshMembers <= slots, 'meshMembers is at most the number of slots of a view')
-    assert(this.#timing.pruneAfter <= mostDuplicates, 'pruneAfter is at most what a slot can count')
+    assert(this.#timing.pruneAfter <= maxDuplicates, 'pruneAfter is at most what a slot can count')
   }
 
   /** The neighbours in the space, with or without a link. */
@@ -157,7 +167,7 @@ export class Broadcast {
     return [...(this.#views.get(space)?.slotOf.keys() ?? [])]
   }
 
-  /** The number of hops over which this node gets the deltas of that origin. Pushes carry it. */
+  /** Returns the hop count at which this node receives the origin's deltas. Pushes carry it. */
   hops(space: SpaceId, origin: OriginId): number {
     return this.#views.get(space)?.existingTree(writerOf(origin))?.hops ?? 0
   }
@@ -170,14 +180,14 @@ export class Broadcast {
       case 'timer':
         break
       case 'hold':
-        if (!this.#views.has(input.space)) this.#views.set(input.space, new View(input.space, this.#self.node))
-        this.#choose()
+        if (!this.#views.has(input.space)) this.#views.set(input.space, new OverlayView(input.space, this.#self.node))
+        this.#chooseNeighbours()
         break
       case 'drop':
         this.#drop(input.space)
         break
       case 'roster':
-        if (this.#roster.version !== this.#chosenAt) this.#choose()
+        if (this.#roster.version !== this.#chosenAt) this.#chooseNeighbours()
         break
       case 'linked':
         this.#linked(input.node)
@@ -209,31 +219,31 @@ export class Broadcast {
 
   // --- neighbours -----------------------------------------------------------------------------------------------
 
-  #choose(): void {
+  #chooseNeighbours(): void {
     this.#chosenAt = this.#roster.version
-    const wanted = new Set<NodeId>()
+    const desired = new Set<NodeId>()
     for (const node of this.#failed) if (!this.#roster.has(node)) this.#failed.delete(node)
     for (const view of this.#views.values()) {
-      this.#chooseFor(view, wanted)
+      this.#chooseFor(view, desired)
       view.deleteDepartedWriters((writer) => writer !== this.#self.node && !this.#roster.has(writer))
     }
-    for (const node of wanted) if (!this.#wanted.has(node)) this.#outputs.push({ kind: 'connect', node })
-    for (const node of this.#wanted) if (!wanted.has(node)) this.#outputs.push({ kind: 'disconnect', node })
-    this.#wanted = wanted
+    for (const node of desired) if (!this.#desiredLinks.has(node)) this.#outputs.push({ kind: 'connect', node })
+    for (const node of this.#desiredLinks) if (!desired.has(node)) this.#outputs.push({ kind: 'disconnect', node })
+    this.#desiredLinks = desired
   }
 
-  #chooseFor(view: View, wanted: Set<NodeId>): void {
+  #chooseFor(view: OverlayView, desired: Set<NodeId>): void {
     const { space } = view
-    const all = this.#roster.holders(space, this.#self.node, this.#timing.meshMembers - 1)
-    if (view.mesh !== (all !== undefined)) view.switchForm()
+    const meshPeers = this.#roster.holders(space, this.#self.node, this.#timing.meshMembers - 1)
+    if (view.mesh !== (meshPeers !== undefined)) view.switchForm()
     const neighbours = new Set<NodeId>()
     const uninformed = new Set<NodeId>()
     for (let ring = 0; ring < (view.mesh ? 1 : rings); ring++) {
-      this.#nextOnRing(space, ring, 1, neighbours, uninformed, wanted)
-      this.#nextOnRing(space, ring, -1, neighbours, uninformed, wanted)
+      this.#nextOnRing(space, ring, 1, neighbours, uninformed, desired)
+      this.#nextOnRing(space, ring, -1, neighbours, uninformed, desired)
     }
-    const chosen = new Set(all ?? neighbours)
-    for (const node of chosen) wanted.add(node)
+    const chosen = new Set(meshPeers ?? neighbours)
+    for (const node of chosen) desired.add(node)
     view.nodes.forEach((node, slot) => {
       if (node === undefined || chosen.has(node)) return
       const bit = 1 << slot
@@ -260,28 +270,31 @@ export class Broadcast {
     }
   }
 
-  /** Adds the next member on the ring that is linked or can be dialled. Some unreachable ones before it are still dialled. */
+  /**
+   * Adds the next member on the ring that is linked or dialable. A few of the unreachable members skipped are still
+   * dialled.
+   */
   #nextOnRing(
     space: SpaceId,
     ring: number,
     step: 1 | -1,
     neighbours: Set<NodeId>,
     uninformed: Set<NodeId>,
-    wanted: Set<NodeId>,
+    desired: Set<NodeId>,
   ): void {
-    let passed = 0
+    let skipped = 0
     for (const { node, dialable } of this.#roster.walk(this.#self, space, ring, step)) {
       if (this.#links.has(node) || (dialable && !this.#failed.has(node))) {
         neighbours.add(node)
-        if (passed > 0) uninformed.add(node)
+        if (skipped > 0) uninformed.add(node)
         return
       }
-      if (dialable && passed < failedRetried) wanted.add(node)
-      passed++
+      if (dialable && skipped < maxFailedRetried) desired.add(node)
+      skipped++
     }
   }
 
-  #evictGuest(view: View, node: NodeId): number | undefined {
+  #evictGuest(view: OverlayView, node: NodeId): number | undefined {
     const guest = view.nodes.findIndex((_, slot) => (view.chosen & (1 << slot)) === 0)
     if (guest < 0) return undefined
     view.freeSlot(guest)
@@ -293,12 +306,12 @@ export class Broadcast {
     if (view === undefined) return
     this.#views.delete(space)
     this.#busy.delete(view)
-    this.#choose()
+    this.#chooseNeighbours()
   }
 
   #linked(node: NodeId): void {
     this.#links.add(node)
-    if (this.#failed.delete(node)) this.#choose()
+    if (this.#failed.delete(node)) this.#chooseNeighbours()
     for (const view of this.#views.values()) {
       const slot = view.slotOf.get(node)
       if (slot === undefined || (view.linked & (1 << slot)) !== 0) continue
@@ -318,18 +331,18 @@ export class Broadcast {
     }
     if (failed && this.#roster.has(node) && !this.#failed.has(node)) {
       this.#failed.add(node)
-      this.#choose()
+      this.#chooseNeighbours()
     }
   }
 
-  /** The node has chosen this one as its neighbour. Makes it a neighbour here too, if there is room, and returns its slot. */
-  #acceptGuest(view: View, node: NodeId): number | undefined {
+  /** Accepts a node that chose this one as its neighbour, if a slot is free, and returns the slot. */
+  #acceptGuest(view: OverlayView, node: NodeId): number | undefined {
     const slot = view.slotOf.get(node)
     if (slot !== undefined) view.noticeOnly &= ~(1 << slot)
     if (slot !== undefined || view.mesh || !this.#links.has(node) || !this.#roster.has(node)) return slot
-    const seat = view.assignSlot(node)
-    if (seat !== undefined) view.linked |= 1 << seat
-    return seat
+    const newSlot = view.assignSlot(node)
+    if (newSlot !== undefined) view.linked |= 1 << newSlot
+    return newSlot
   }
 
   // --- deltas ---------------------------------------------------------------------------------------------------
@@ -395,19 +408,19 @@ export class Broadcast {
     this.#send(node, { kind: 'prune', space, writers: [writer] })
   }
 
-  #markInformed(view: View, { origin, seq }: Dot, slot: number): void {
+  #markInformed(view: OverlayView, { origin, seq }: Dot, slot: number): void {
     const pending = view.pending.get(origin)
     if (pending !== undefined && seq >= pending.seq) pending.informed |= 1 << slot
   }
 
-  // --- what others say ------------------------------------------------------------------------------------------
+  // --- incoming frames ------------------------------------------------------------------------------------------
 
   #receive(from: NodeId, frame: BroadcastFrame): void {
     const view = this.#views.get(frame.space)
     if (view === undefined) return
     switch (frame.kind) {
       case 'notice':
-        this.#readNotice(view, frame.dots, from)
+        this.#receiveIHave(view, frame.dots, from)
         break
       case 'pull':
         if (frame.graft) this.#graft(view, frame.after, from)
@@ -418,7 +431,7 @@ export class Broadcast {
     }
   }
 
-  #readNotice(view: View, dots: readonly Dot[], from: NodeId): void {
+  #receiveIHave(view: OverlayView, dots: readonly Dot[], from: NodeId): void {
     const slot = dots.length === 0 ? this.#acceptGuest(view, from) : view.slotOf.get(from)
     const count = Math.min(dots.length, limits.noticeDots)
     for (let at = 0; at < count; at++) {
@@ -428,7 +441,7 @@ export class Broadcast {
     }
   }
 
-  #graft(view: View, after: readonly Dot[], from: NodeId): void {
+  #graft(view: OverlayView, after: readonly Dot[], from: NodeId): void {
     const slot = this.#acceptGuest(view, from)
     if (slot === undefined) return
     const count = Math.min(after.length, limits.noticeDots)
@@ -439,11 +452,12 @@ export class Broadcast {
     }
   }
 
-  #prune(view: View, writers: readonly NodeId[], from: NodeId): void {
+  #prune(view: OverlayView, writers: readonly NodeId[], from: NodeId): void {
     const slot = view.slotOf.get(from)
     if (slot === undefined) return
     if (writers.length === 0) {
-      // If only the peer had chosen this node, the two are no longer neighbours. If this node chose the peer, it still sends notices.
+      // If only the peer had chosen this node, they are no longer neighbours. If this node chose the peer, it keeps
+      // sending IHAVEs.
       if ((view.chosen & (1 << slot)) === 0) view.freeSlot(slot)
       else if (!view.mesh) view.noticeOnly |= 1 << slot
       return
@@ -456,12 +470,12 @@ export class Broadcast {
 
   // --- gaps -----------------------------------------------------------------------------------------------------
 
-  #noteGap(view: View | undefined, { origin, seq }: Dot, from: NodeId): void {
+  #noteGap(view: OverlayView | undefined, { origin, seq }: Dot, from: NodeId): void {
     if (view === undefined || seq <= this.#applied(view.space, origin)) return
     const gap = view.gaps.get(origin)
     if (gap !== undefined) {
       gap.upTo = Math.max(gap.upTo, seq)
-      if (!gap.sources.includes(from) && gap.sources.length < sourcesKept) gap.sources.push(from)
+      if (!gap.sources.includes(from) && gap.sources.length < maxGapSources) gap.sources.push(from)
       return
     }
     if (view.gaps.size >= limits.broadcastMissing) return
@@ -480,14 +494,19 @@ export class Broadcast {
   }
 
   /** Closes the gap that this delta fills. Returns whether the delta was pulled from its sender. */
-  #closeGap(view: View, { origin, seq }: Dot, from: NodeId | undefined, cause: 'local' | 'push' | 'catch-up'): boolean {
+  #closeGap(
+    view: OverlayView,
+    { origin, seq }: Dot,
+    from: NodeId | undefined,
+    cause: 'local' | 'push' | 'catch-up',
+  ): boolean {
     const gap = view.gaps.get(origin)
     if (gap === undefined) return false
     const pulled = gap.pulledFrom !== undefined && gap.pulledFrom === from
     // A delta that came by catch-up may still be pushed, so the gap stays until it is due.
     if (seq >= gap.upTo && (cause !== 'catch-up' || pulled)) {
       view.gaps.delete(origin)
-      // After several pulls it is unknown which one was answered (Karn's rule).
+      // After a retry, the response cannot be matched to a pull, so take no sample (Karn's rule).
       if (pulled && gap.pulls === 1) this.#measureHop((this.#now - gap.pulledMs) / 2)
       else if (gap.pulledFrom === undefined) this.#measureHop(this.#now - gap.noticedMs)
     }
@@ -501,14 +520,14 @@ export class Broadcast {
   #tick(): void {
     let next = Infinity
     for (const view of this.#busy) {
-      if (this.#now >= view.noticeMs) this.#sendNotices(view)
+      if (this.#now >= view.noticeMs) this.#sendIHaves(view)
       next = Math.min(next, view.noticeMs, this.#pull(view))
       if (view.pending.size === 0 && view.gaps.size === 0) this.#busy.delete(view)
     }
     this.wakeAt = next
   }
 
-  #sendNotices(view: View): void {
+  #sendIHaves(view: OverlayView): void {
     const { space } = view
     view.noticeMs = Infinity
     const listeners = view.linked & (view.mesh ? view.meshListeners : -1)
@@ -523,25 +542,25 @@ export class Broadcast {
   }
 
   /** Pulls the gaps that are due, with one frame to each peer. Returns when the next gap is due. */
-  #pull(view: View): number {
+  #pull(view: OverlayView): number {
     if (view.gaps.size === 0) return Infinity
     let next = Infinity
-    const asked = new Map<NodeId, Dot[]>()
+    const requests = new Map<NodeId, Dot[]>()
     for (const [origin, gap] of view.gaps) {
       if (this.#now >= gap.dueMs) {
         const source = this.#sourceOf(gap)
         const seq = this.#applied(view.space, origin)
         const isCaughtUp = seq >= gap.upTo
-        // If anti-entropy fills gaps again and again before any push arrives, a link of the tree is missing: ask for pushes. An
-        // origin that ended in a fork (Infinity) gets no pushes any more.
+        // If anti-entropy repeatedly fills gaps before any push arrives, the tree is missing a link, so graft one. An
+        // origin that ended in a fork (Infinity) gets no more pushes.
         const isCutOff = isCaughtUp && seq < Infinity && view.tree(writerOf(origin)).missed()
         if (source === undefined || (isCaughtUp && !isCutOff)) {
           view.gaps.delete(origin)
           continue
         }
-        const after = asked.get(source) ?? []
+        const after = requests.get(source) ?? []
         after.push({ origin, seq })
-        asked.set(source, after)
+        requests.set(source, after)
         const timeoutMs = Math.max(this.#timing.pullMs, 4 * this.hopMs) * 2 ** gap.pulls
         if (isCaughtUp) {
           view.gaps.delete(origin)
@@ -554,7 +573,7 @@ export class Broadcast {
       }
       next = Math.min(next, gap.dueMs)
     }
-    for (const [source, after] of asked) {
+    for (const [source, after] of requests) {
       this.#send(source, { kind: 'pull', space: view.space, after, graft: true })
       const slot = view.slotOf.get(source)
       if (slot === undefined) continue
@@ -581,7 +600,7 @@ export class Broadcast {
   }
 }
 
-/** The node part of an origin. A tree belongs to the node, and so outlives the node's incarnations. */
+/** Returns the node part of an origin. Trees are keyed by node, so they survive the node's restarts. */
 function writerOf(origin: OriginId): NodeId {
   return origin.slice(0, 16) as string as NodeId
 }

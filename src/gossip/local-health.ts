@@ -1,13 +1,13 @@
 /**
- * How well this node itself is doing: Lifeguard's local health multiplier. 0 means healthy. Each point adds one to the factor
- * that stretches periods and timeouts.
+ * Lifeguard's local health multiplier, an estimate of this node's own health. 0 is healthy. Each point adds one to the
+ * factor that scales protocol periods and timeouts.
  */
 import type { MembershipTiming } from './timing.ts'
 
-/** The score does not rise above this. From Lifeguard. */
-const worstScore = 8
-/** Points that one stall adds at most. A guess: periods then take up to four times as long. */
-const worstStall = 3
+/** The maximum score. From Lifeguard. */
+const maxScore = 8
+/** Maximum points that one stall adds, which makes periods up to four times as long. Untuned. */
+const maxStallPoints = 3
 
 export class LocalHealth {
   readonly #timing: MembershipTiming
@@ -23,15 +23,18 @@ export class LocalHealth {
     return this.score + 1
   }
 
-  /** Raises the score after trouble with positive points, or lowers it with negative ones. */
+  /** Adjusts the score: positive points after a failure, negative after a success. */
   add(points: number): void {
-    this.score = Math.max(0, Math.min(worstScore, this.score + points))
+    this.score = Math.max(0, Math.min(maxScore, this.score + points))
   }
 
-  /** The event loop stalled. The driver and membership may both report the same stall, so one counts per period. */
+  /**
+   * Records an event loop stall. The driver and membership may both report the same stall, so only one counts per
+   * period.
+   */
   stalled(lagMs: number, nowMs: number): void {
     if (nowMs - this.#stalledMs < this.#timing.periodMs) return
     this.#stalledMs = nowMs
-    this.add(Math.min(worstStall, Math.ceil(lagMs / this.#timing.ackMs)))
+    this.add(Math.min(maxStallPoints, Math.ceil(lagMs / this.#timing.ackMs)))
   }
 }

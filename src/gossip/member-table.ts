@@ -1,52 +1,55 @@
 /**
- * The members that a node knows of, and the order in which it probes them. This file holds facts; membership.ts decides.
+ * The table of known members, and the order in which they are probed. It only holds state; the protocol is in
+ * membership.ts.
  */
 import { utf8Length } from '../base/bytes.ts'
 import { limits } from '../base/limits.ts'
 import type { Prng } from '../base/prng.ts'
-import type { MemberState, MemberStatement, NodeId } from '../wire/frame.ts'
+import type { MemberState, MemberUpdate, NodeId } from '../wire/frame.ts'
 import type { Suspicion } from './suspicion.ts'
 
 /** The incarnation is -1 while the member is known only from a link. */
-export interface Member extends Omit<MemberStatement, 'by'> {
+export interface Member extends Omit<MemberUpdate, 'by'> {
   /** When this node learned of the state. */
   readonly sinceMs: number
 }
 
 /**
- * A member tells its zone, its name and its trouble as one text, with zero characters between them. The trouble is one word, such as `full` for
- * its disk. Nodes that know no names take all of it for the zone, and pass it on.
+ * Encodes a member's zone, name and health problem as one NUL-separated string. The problem is a single word, such as
+ * `full` for a full disk. Nodes that predate names treat the whole string as the zone and forward it.
  */
-export function placeText(zone: string, name: string, trouble: string = ''): string {
-  const text = [zone, name, trouble].join('\0').replace(/\0+$/, '')
+export function encodeMemberMeta(zone: string, name: string, problem: string = ''): string {
+  const text = [zone, name, problem].join('\0').replace(/\0+$/, '')
   const fits = text.length <= limits.memberTextLength && utf8Length(text) <= limits.zoneBytes
   return fits ? text : zone
 }
 
-export function placeIn(text: string): Readonly<Record<'zone' | 'name' | 'trouble', string>> {
+export function decodeMemberMeta(text: string): Readonly<Record<'zone' | 'name' | 'trouble', string>> {
   const [zone = '', name = '', trouble = ''] = text.split('\0')
   return { zone, name, trouble }
 }
 
-/** The number with which a member states its protocol has room for the version of the program above it. */
-const releaseFrom = 1_000_000
+/**
+ * A member advertises one version number: the protocol version below this multiplier, and the Skein release above it.
+ */
+const releaseMultiplier = 1_000_000
 
 export function versionNumber(protocol: { readonly major: number; readonly minor: number }, release: string): number {
   const [, major = 0, minor = 0, patch = 0] = /^(\d{1,3})\.(\d{1,3})\.(\d{1,3})/.exec(release) ?? []
   const number = (Number(major) * 1000 + Number(minor)) * 1000 + Number(patch)
-  return number * releaseFrom + 1000 * protocol.major + protocol.minor
+  return number * releaseMultiplier + 1000 * protocol.major + protocol.minor
 }
 
-/** The version of Skein that a member runs. Empty until it has stated anything. */
-export function releaseIn(version: number): string {
+/** Returns the Skein release that a member runs, or '' if it has not advertised a version yet. */
+export function decodeRelease(version: number): string {
   if (version === 0) return ''
-  const number = Math.floor(version / releaseFrom)
+  const number = Math.floor(version / releaseMultiplier)
   return [number / 1_000_000, (number / 1000) % 1000, number % 1000].map(Math.floor).join('.')
 }
 
 type Mutable<T> = { -readonly [Name in keyof T]: T[Name] }
 
-/** A member, with what only this node needs to know of it. */
+/** A member, with this node's local bookkeeping for it. */
 export interface KnownMember extends Mutable<Member> {
   suspicion: Suspicion | undefined
   /** When this node last sent its full member list to the member. */
@@ -138,7 +141,7 @@ export class MemberTable {
     return member.address !== '' || this.#linked.has(member)
   }
 
-  /** The next member to probe. Every active member comes once before any comes twice. */
+  /** Returns the next member to probe. Every active member is probed once before any is probed twice. */
   nextToProbe(): KnownMember | undefined {
     for (let round = 0; round < 2; round++) {
       while (this.#nextProbe < this.#probeOrder.length) {
@@ -161,7 +164,7 @@ export class MemberTable {
     this.#probeOrder[at] = first
   }
 
-  /** Up to `count` different members, at random, out of those that are active, reachable and accepted. */
+  /** Samples up to `count` distinct members that are active, reachable and accepted by the predicate. */
   pick(count: number, accepts: (member: KnownMember) => boolean = isActive): KnownMember[] {
     return this.#sample(count, this.#probeOrder.filter(accepts))
   }
@@ -171,8 +174,9 @@ export class MemberTable {
   }
 
   /**
-   * The member to evict when the table is full: the one that died or left first. If all are active, a new member that has a
-   * link replaces the unlinked one that was heard of last, because a peer may report thousands that do not exist.
+   * Returns the member to evict from a full table: the one that died or left earliest. If all are active, a new linked
+   * member replaces the unlinked one that was learned of most recently, because a peer may report thousands that do not
+   * exist.
    */
   evictable(isNewLinked: boolean): KnownMember | undefined {
     let oldestDead: KnownMember | undefined
@@ -185,7 +189,7 @@ export class MemberTable {
     return oldestDead ?? (isNewLinked ? newestActive : undefined)
   }
 
-  /** Inserts the member at a random place among those not yet probed in this round. */
+  /** Inserts the member at a random position among those not yet probed in this round. */
   #activate(member: KnownMember): void {
     this.activeCount++
     if (member.isInProbeOrder) return
@@ -210,8 +214,8 @@ function shuffle<T>(items: T[], random: Prng): void {
   for (let at = items.length - 1; at > 0; at--) swap(items, at, random.below(at + 1))
 }
 
-function swap<T>(items: T[], one: number, other: number): void {
-  const item = items[one] as T
-  items[one] = items[other] as T
-  items[other] = item
+function swap<T>(items: T[], i: number, j: number): void {
+  const item = items[i] as T
+  items[i] = items[j] as T
+  items[j] = item
 }

@@ -1,11 +1,11 @@
-import { placeIn } from './member-table.ts'
+import { decodeMemberMeta } from './member-table.ts'
 import { describe, expect, test } from 'vitest'
 import { limits } from '../base/limits.ts'
 import { prng } from '../base/prng.ts'
-import type { MemberState, MemberStatement, NodeId } from '../wire/frame.ts'
+import type { MemberState, MemberUpdate, NodeId } from '../wire/frame.ts'
 import { Fleet, nodeId } from '../../test/support/gossip/fleet.test-kit.ts'
 import { Membership, type MembershipFrame, type MembershipOutput } from './membership.ts'
-import { News } from './news.ts'
+import { PiggybackQueue } from './news.ts'
 import { lanTiming } from './timing.ts'
 import { fc } from '../../test/support/fast-check.ts'
 import { sized } from '../../test/support/random-runs.ts'
@@ -14,7 +14,7 @@ const a = nodeId(1)
 const b = nodeId(2)
 const c = nodeId(3)
 
-function statement(node: NodeId, state: MemberState, incarnation: number, by: NodeId = node): MemberStatement {
+function statement(node: NodeId, state: MemberState, incarnation: number, by: NodeId = node): MemberUpdate {
   return { node, address: `ws://${node}`, incarnation, state, zone: '', version: 1000, by }
 }
 
@@ -26,7 +26,7 @@ function alone(others: readonly NodeId[] = [b, c]): Membership {
   return machine
 }
 
-function told(machine: Membership, from: NodeId, statements: MemberStatement[], nowMs: number) {
+function told(machine: Membership, from: NodeId, statements: MemberUpdate[], nowMs: number) {
   const frame: MembershipFrame = { kind: 'members', members: statements, answer: false }
   return machine.handle({ kind: 'message', from, frame }, nowMs)
 }
@@ -405,7 +405,7 @@ describe('one member', () => {
       'updates' in frame ? frame.updates : frame.kind === 'members' ? frame.members : [],
     )
     const own = updates.find(({ node }) => node === a)
-    expect([own?.incarnation, placeIn(own?.zone ?? '').trouble]).toEqual([1, 'full'])
+    expect([own?.incarnation, decodeMemberMeta(own?.zone ?? '').trouble]).toEqual([1, 'full'])
   })
 
   test('doubts itself when no member answers, and after a stall', () => {
@@ -647,7 +647,7 @@ describe('hostile input', () => {
 
 describe('News', () => {
   test('[G9] each statement is sent 4 log10(N + 1) times, those sent least often first', () => {
-    const news = new News()
+    const news = new PiggybackQueue()
     news.add(statement(b, 'alive', 1))
     let told = 0
     for (let frame = 0; frame < 100; frame++) told += news.take(99, c).length
@@ -660,7 +660,7 @@ describe('News', () => {
   })
 
   test('a newer statement replaces an older one, but suspicions by different accusers are kept', () => {
-    const news = new News()
+    const news = new PiggybackQueue()
     news.add(statement(b, 'suspect', 1, a))
     news.add(statement(b, 'suspect', 1, c))
     expect(news.take(10, nodeId(9))).toHaveLength(2)

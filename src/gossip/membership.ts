@@ -1,35 +1,44 @@
 /**
- * Fleet membership and failure detection: SWIM (Das, Gupta, Motivala, 2002) with Lifeguard (Dadgar, Phillips, Currey, 2017).
+ * Fleet membership and failure detection: SWIM (Das, Gupta, Motivala, 2002) with Lifeguard (Dadgar, Phillips, Currey,
+ * 2017).
  *
- * Each period a node pings one member, in random order, every member once before any twice. Without an ack it asks three
- * others to ping that member. If they get no ack either, the node reports the member as suspect. A suspect has time to refute
- * this by raising its incarnation; the more members accuse it independently, the less time it has. Then it is declared dead.
- * These statements travel on pings and acks, and while they are fresh they are also sent to a few members at once.
+ * Each period, a node pings one member, in randomized round-robin order. Without an ack, it asks three other members to
+ * ping the target indirectly. If they get no ack either, the node marks the target suspect. A suspect can refute this
+ * by raising its incarnation; the more members confirm the suspicion independently, the less time it has. After that it
+ * is declared dead. Membership updates are piggybacked on pings and acks, and while fresh are also gossiped to a few
+ * members directly.
  *
- * A node doubts itself before it doubts others. Missing nacks, suspicions about itself and a stalled event loop raise its
- * health score, which stretches its periods and timeouts. After a stall, the deadlines of probes and suspicions move by the
- * time that was lost.
+ * Missing nacks, suspicions about the node itself and event loop stalls raise its local health score, which lengthens
+ * its periods and timeouts, so that a degraded node does not suspect healthy ones. After a stall, probe and suspicion
+ * deadlines are extended by the time lost.
  *
  * Two rules go beyond the papers:
- * - A node pings a suspect itself before the suspicion times out. Accusers do so in every period, the others only towards the
- *   end. A suspect that comes back can therefore refute the accusation to each of them.
- * - A reported death is believed only of a member that has been suspect here for some periods. After a partition heals, each
- *   side reports the other as dead although all of them live.
+ * - A node pings a suspect itself before the suspicion times out: in every period if its own probe failed, otherwise
+ *   only near the deadline. A suspect that returns can therefore refute the suspicion to each of them.
+ * - A reported death is accepted only for a member that has been suspect locally for several periods. After a partition
+ *   heals, each side reports the other as dead although all members are alive.
  *
- * A member without an address or a link is probed through other members.
+ * A member with neither an address nor a link is probed indirectly.
  */
 import { limits } from '../base/limits.ts'
 import type { Prng } from '../base/prng.ts'
-import type { Ack, Members, MemberState, MemberStatement, Nack, NodeId, Ping, PingRequest } from '../wire/frame.ts'
+import type { Ack, Members, MemberState, MemberUpdate, Nack, NodeId, Ping, PingRequest } from '../wire/frame.ts'
 import { LocalHealth } from './local-health.ts'
-import { isActive, MemberTable, placeIn, placeText, type KnownMember, type Member } from './member-table.ts'
-import { News } from './news.ts'
+import {
+  isActive,
+  MemberTable,
+  decodeMemberMeta,
+  encodeMemberMeta,
+  type KnownMember,
+  type Member,
+} from './member-table.ts'
+import { PiggybackQueue } from './news.ts'
 import { PendingPings, type Probe } from './pending-pings.ts'
 import { Suspicion } from './suspicion.ts'
 import { lanTiming, type MembershipTiming } from './timing.ts'
 
 /** The address is empty if peers cannot dial this node. */
-type Self = Pick<MemberStatement, 'node' | 'address' | 'zone' | 'version'>
+type Self = Pick<MemberUpdate, 'node' | 'address' | 'zone' | 'version'>
 
 interface MembershipConfig {
   readonly self: Self
@@ -50,9 +59,9 @@ export type MembershipInput =
   | { readonly kind: 'unlinked'; readonly node: NodeId }
   /** The event loop was late by this much. */
   | { readonly kind: 'lag'; readonly lagMs: number }
-  /** What this node tells of itself: see `placeText`. */
+  /** Sets the health problem that this node advertises. See `encodeMemberMeta`. */
   | { readonly kind: 'trouble'; readonly word: string }
-  /** This node is about to stop: tell the others. */
+  /** This node is about to stop and should announce that it leaves. */
   | { readonly kind: 'leave' }
 
 export type MembershipOutput =
@@ -69,22 +78,30 @@ export type MembershipOutput =
   | { readonly kind: 'described'; readonly member: Member }
   /** The member was dead for long, or was evicted from a full table. */
   | { readonly kind: 'forgotten'; readonly node: NodeId }
-  /** The target of a probe answered it directly, this long after the ping. */
+  /** A probe's target acked directly, with this round-trip time. */
   | { readonly kind: 'probed'; readonly node: NodeId; readonly tookMs: number }
 
-/** Higher incarnations are invalid: a member could not raise its own above them to refute a statement. */
-const highestIncarnation = 2 ** 48
-/** Suspects that an accuser pings in one period, besides the regular probe. A guess. */
-const suspectsPinged = 8
-/** Members that are told directly when this node leaves. A guess. */
-const farewells = 32
-/** Unknown nodes that are asked for their member list at once; then one per interval. A guess: some of the first may be new too. */
-const listRequestsAtOnce = 3
+/**
+ * Incarnations from this value up are invalid, because a member could not raise its own above them to refute an update.
+ */
+const maxIncarnation = 2 ** 48
+/** Maximum suspects pinged per period, besides the regular probe. Untuned. */
+const maxSuspectPings = 8
+/** Maximum members notified directly when this node leaves. Untuned. */
+const leaveFanout = 32
+/**
+ * Burst of member list requests to unknown nodes; after that, one per interval. Untuned: some of the first peers may be
+ * new too.
+ */
+const listRequestBurst = 3
 const listRequestIntervalMs = 5000
-/** A node this young knows nothing that others do not. A guess: its first list arrives within a few round trips. */
-const youngMs = 1000
-/** The shortest time between two full lists to the same node. */
-const listPauseMs = 1000
+/**
+ * A node that started this recently knows nothing that others do not. Untuned: its first list arrives within a few
+ * round trips.
+ */
+const startupMs = 1000
+/** Minimum interval between two full lists to the same node. */
+const minListIntervalMs = 1000
 const forgetIntervalMs = 60_000
 
 export class Membership {
@@ -95,13 +112,13 @@ export class Membership {
   readonly #members: MemberTable
   readonly #pings = new PendingPings()
   readonly #health: LocalHealth
-  readonly #news = new News()
+  readonly #piggyback = new PiggybackQueue()
   /** When each regular task is next due. */
   readonly #due = { probeMs: 0, gossipMs: Infinity, exchangeMs: 0, revisitMs: 0, forgetMs: 0 }
   #lastGossipMs = -Infinity
   #hasExchanged = false
   /** A token bucket: how many unknown nodes may still be asked for their member list. */
-  #listRequests = { left: listRequestsAtOnce, countedMs: 0 }
+  #listRequests = { left: listRequestBurst, countedMs: 0 }
   #incarnation = 0
   #isLeaving = false
   #startedMs: number | undefined
@@ -170,10 +187,10 @@ export class Membership {
         if (input.lagMs > this.#timing.lateMs) this.#health.stalled(input.lagMs, this.#now)
         break
       case 'trouble': {
-        const { zone, name } = placeIn(this.#self.zone)
-        this.#self = { ...this.#self, zone: placeText(zone, name, input.word) }
+        const { zone, name } = decodeMemberMeta(this.#self.zone)
+        this.#self = { ...this.#self, zone: encodeMemberMeta(zone, name, input.word) }
         this.#incarnation++
-        this.#news.add(this.#ownStatement('alive'))
+        this.#piggyback.add(this.#ownUpdate('alive'))
         break
       }
       case 'leave':
@@ -192,15 +209,17 @@ export class Membership {
     const { periodMs, revisitMs } = this.#timing
     this.#now = nowMs
     this.#startedMs = nowMs
-    // The random parts spread the work of nodes that start together.
+    // Jitter spreads the work of nodes that start together.
     this.#due.probeMs = nowMs + this.#random.below(periodMs)
-    // The first exchange comes soon: the list from the first peer may lack members that joined just before this node.
+    // Exchange lists early: the first peer's list may be missing members that joined just before this node.
     this.#due.exchangeMs = nowMs + periodMs + this.#random.below(periodMs)
     this.#due.revisitMs = nowMs + this.#random.below(revisitMs)
     this.#due.forgetMs = nowMs + forgetIntervalMs
   }
 
-  /** This node could not receive anything during the stall, so the deadlines of probes and suspicions move by its length. */
+  /**
+   * Extends probe and suspicion deadlines by the length of a stall, during which this node could not receive anything.
+   */
   #stalled(lateMs: number, nowMs: number): void {
     this.#now = nowMs
     this.#due.probeMs += lateMs
@@ -225,7 +244,7 @@ export class Membership {
     if (now >= due.exchangeMs) this.#exchange()
     if (now >= due.revisitMs) this.#revisit()
     if (now >= due.forgetMs) this.#forgetDead()
-    if (!this.#news.empty && due.gossipMs === Infinity) {
+    if (!this.#piggyback.empty && due.gossipMs === Infinity) {
       due.gossipMs = Math.max(now + this.#timing.newsMs, this.#lastGossipMs + this.#timing.gossipMs)
     }
     if (now >= due.gossipMs) this.#gossip()
@@ -248,7 +267,7 @@ export class Membership {
     let pinged = 0
     for (const member of this.#members.suspects) {
       const isDue = member.suspicion?.wantsPing(this.#now, this.#timing) === true
-      if (isDue && pinged++ < suspectsPinged) this.#ping(member, this.#pings.nextSeq())
+      if (isDue && pinged++ < maxSuspectPings) this.#ping(member, this.#pings.nextSeq())
     }
     if (this.#pings.probe === undefined) this.#probeNext()
   }
@@ -274,17 +293,17 @@ export class Membership {
   }
 
   #ping(member: KnownMember, seq: number): void {
-    if (!this.#members.isReachable(member)) return void this.#pingThroughOthers(member, seq)
+    if (!this.#members.isReachable(member)) return void this.#pingIndirectly(member, seq)
     this.#send(member.node, { kind: 'ping', seq, updates: this.#updatesFor(member.node) })
   }
 
   #askHelpers(probe: Probe): void {
     probe.hasAskedHelpers = true
-    for (const helper of this.#pingThroughOthers(probe.target, probe.seq)) probe.helpers.add(helper.node)
+    for (const helper of this.#pingIndirectly(probe.target, probe.seq)) probe.helpers.add(helper.node)
   }
 
-  /** Asks some other members to ping this member, and returns the members that it asked. */
-  #pingThroughOthers({ node, address }: KnownMember, seq: number): readonly KnownMember[] {
+  /** Asks a few other members to ping this member indirectly, and returns them. */
+  #pingIndirectly({ node, address }: KnownMember, seq: number): readonly KnownMember[] {
     const canHelp = (member: KnownMember): boolean => member.state === 'alive' && member.node !== node
     const helpers = this.#members.pick(this.#timing.helpers, canHelp)
     for (const helper of helpers) {
@@ -296,7 +315,7 @@ export class Membership {
 
   #probeFailed(probe: Probe): void {
     this.#pings.probe = undefined
-    // A helper that sends neither ack nor nack suggests that this node's own network is at fault. So does a lack of helpers.
+    // A helper that sends neither ack nor nack suggests a fault in this node's own network, as does having no helpers.
     this.#health.add(probe.helpers.size > 0 ? probe.helpers.size - probe.nacks.size : 1)
     const { target } = probe
     if (isActive(target)) this.#suspect(target, target.incarnation, this.#self.node)
@@ -323,9 +342,10 @@ export class Membership {
         this.#nacked(from, frame.seq)
         break
       case 'members': {
-        // The other members already know everything in the first lists that a new node gets, so the new node does not pass it on.
-        const isYoung = this.#now - (this.#startedMs ?? 0) < youngMs
-        this.#apply(frame.members, from, isYoung && frame.members.length > limits.memberUpdates)
+        // The other members already know everything in the first lists that a joining node receives, so it does not
+        // gossip them.
+        const isStartingUp = this.#now - (this.#startedMs ?? 0) < startupMs
+        this.#apply(frame.members, from, isStartingUp && frame.members.length > limits.memberUpdates)
         if (frame.answer) this.#sendList(from, false)
         break
       }
@@ -340,7 +360,7 @@ export class Membership {
     const { probe } = this.#pings
     if (probe === undefined || probe.seq !== seq || !probe.helpers.has(from)) return
     probe.nacks.add(from)
-    // Every helper has answered that it got no ack or could not ping the target, so there is nothing left to wait for.
+    // Every helper has nacked, so there is nothing left to wait for.
     if (probe.nacks.size === probe.helpers.size) this.#probeFailed(probe)
   }
 
@@ -357,7 +377,10 @@ export class Membership {
     if (relayed !== undefined) this.#acknowledge(relayed.requester, relayed.requestSeq)
   }
 
-  /** Relays pings to known members only, at the address known here. Otherwise a peer could make this node dial anybody. */
+  /**
+   * Relays a ping, but only to a known member at its known address. Otherwise a peer could make this node dial
+   * arbitrary hosts.
+   */
   #relay(requester: NodeId, { seq: requestSeq, target }: PingRequest): void {
     if (this.#isLeaving) return
     if (target === this.#self.node) return this.#acknowledge(requester, requestSeq)
@@ -374,25 +397,25 @@ export class Membership {
 
   #linked(node: NodeId, address: string): void {
     if (node === this.#self.node) return
-    const known = this.#members.get(node)
-    const isStranger = known === undefined || !isActive(known) || known.incarnation < 0
+    const existing = this.#members.get(node)
+    const isNew = existing === undefined || !isActive(existing) || existing.incarnation < 0
     const usable = address.length <= limits.memberTextLength ? address : ''
-    const member = known ?? this.#add({ node, address: usable, zone: '', version: 0, incarnation: -1 })
+    const member = existing ?? this.#add({ node, address: usable, zone: '', version: 0, incarnation: -1 })
     if (member === undefined) return
     this.#members.link(member)
-    if (!isStranger) return
-    // A member that was thought dead may bring a whole side of a partition with it, so ask for its list. Most other strangers
-    // are announced by others anyway, so ask only a few of them.
+    if (!isNew) return
+    // A member presumed dead may reconnect a whole side of a partition, so request its list. Most other new members are
+    // announced by gossip anyway, so those requests are rate-limited.
     if ((!isActive(member) || this.#mayRequestList()) && this.#sendList(node, true)) return
-    const members = [this.#ownStatement('alive')]
+    const members = [this.#ownUpdate('alive')]
     // A member that restarts twice within a second gets no second list, but must still learn what it has to refute.
-    if (!isActive(member)) members.push(this.#statement(member, member.state, this.#self.node))
+    if (!isActive(member)) members.push(this.#memberUpdate(member, member.state, this.#self.node))
     this.#send(node, { kind: 'members', members, answer: false })
   }
 
   #mayRequestList(): boolean {
     const { left, countedMs } = this.#listRequests
-    const available = Math.min(listRequestsAtOnce, left + (this.#now - countedMs) / listRequestIntervalMs)
+    const available = Math.min(listRequestBurst, left + (this.#now - countedMs) / listRequestIntervalMs)
     const isAllowed = available >= 1
     this.#listRequests = { left: isAllowed ? available - 1 : available, countedMs: this.#now }
     return isAllowed
@@ -406,78 +429,79 @@ export class Membership {
     this.#members.probeSoon(member)
   }
 
-  // --- statements about members ---------------------------------------------------------------------------------
+  // --- membership updates ---------------------------------------------------------------------------------------
 
-  /** `isOld`: the other members know these statements already. */
-  #apply(statements: readonly MemberStatement[], from: NodeId, isOld = false): void {
-    const count = Math.min(statements.length, limits.memberStatements)
+  /** Applies updates from a peer. `isPastRetention` means that the other members already have them. */
+  #apply(updates: readonly MemberUpdate[], from: NodeId, isOld = false): void {
+    const count = Math.min(updates.length, limits.memberStatements)
     for (let at = 0; at < count; at++) {
-      const statement = statements[at] as MemberStatement
-      if (!isValid(statement)) continue
-      if (statement.node === this.#self.node) this.#applyToSelf(statement, from)
-      else this.#applyToMember(statement, from, isOld)
+      const update = updates[at] as MemberUpdate
+      if (!isValid(update)) continue
+      if (update.node === this.#self.node) this.#applyToSelf(update, from)
+      else this.#applyToMember(update, from, isOld)
     }
   }
 
-  #applyToSelf({ state, incarnation, address, zone, version, by }: MemberStatement, from: NodeId): void {
+  #applyToSelf({ state, incarnation, address, zone, version, by }: MemberUpdate, from: NodeId): void {
     if (this.#isLeaving) return
     const self = this.#self
     const isSame = address === self.address && zone === self.zone && version === self.version
-    // An alive statement with a higher incarnation or another address is left from an earlier run of this node. Until this
-    // run has a higher incarnation, peers ignore its statements.
+    // An alive update with a higher incarnation or different metadata is left over from an earlier run of this node.
+    // Peers ignore this run's updates until its incarnation is higher.
     const behind = state === 'alive' && isSame ? incarnation > this.#incarnation : incarnation >= this.#incarnation
     if (behind) {
       this.#incarnation = incarnation + 1
-      this.#news.add(this.#ownStatement('alive'))
+      this.#piggyback.add(this.#ownUpdate('alive'))
       if (state !== 'alive') this.#health.add(1)
     }
     if (state === 'alive') return
-    // Answer directly even if the refutation was spread before: it has not reached the sender.
-    for (const accuser of behind ? new Set([by, from]) : [from]) {
-      if (accuser !== from && this.#members.get(accuser) === undefined) continue
-      this.#send(accuser, { kind: 'members', members: [this.#ownStatement('alive')], answer: false })
+    // Reply directly even if the refutation was already gossiped, since it has evidently not reached the sender.
+    for (const recipient of behind ? new Set([by, from]) : [from]) {
+      if (recipient !== from && this.#members.get(recipient) === undefined) continue
+      this.#send(recipient, { kind: 'members', members: [this.#ownUpdate('alive')], answer: false })
     }
   }
 
   /**
-   * The higher incarnation wins. Within one, left wins over dead, dead over suspect (see #deathReported), suspect over alive.
+   * Applies an update about another member. The higher incarnation wins. Within an incarnation, left overrides dead,
+   * dead overrides suspect (see `#deathReported`), and suspect overrides alive.
    */
-  #applyToMember(statement: MemberStatement, from: NodeId, isOld: boolean): void {
-    const { node, state, incarnation } = statement
-    const known = this.#members.get(node)
-    if (known === undefined) {
-      // Only nodes that knew a member pass on its death. Otherwise the news would circulate for ever.
+  #applyToMember(update: MemberUpdate, from: NodeId, isOld: boolean): void {
+    const { node, state, incarnation } = update
+    const member = this.#members.get(node)
+    if (member === undefined) {
+      // Only nodes that knew a member gossip its death. Otherwise the update would circulate forever.
       if (state === 'dead' || state === 'left') return
-      const added = this.#add(statement)
+      const added = this.#add(update)
       if (added === undefined) return
-      if (!isOld) this.#news.add(this.#statement(added, 'alive', node))
-      if (state === 'suspect') this.#suspect(added, incarnation, statement.by)
+      if (!isOld) this.#piggyback.add(this.#memberUpdate(added, 'alive', node))
+      if (state === 'suspect') this.#suspect(added, incarnation, update.by)
       return
     }
-    if (incarnation < known.incarnation) return
+    if (incarnation < member.incarnation) return
     switch (state) {
       case 'alive':
-        if (incarnation > known.incarnation) this.#confirmAlive(known, statement, from)
+        if (incarnation > member.incarnation) this.#confirmAlive(member, update, from)
         return
       case 'suspect':
-        if (isActive(known) || incarnation > known.incarnation) {
-          this.#describe(known, statement)
-          this.#suspect(known, incarnation, statement.by)
+        if (isActive(member) || incarnation > member.incarnation) {
+          this.#describe(member, update)
+          this.#suspect(member, incarnation, update.by)
         }
         return
       case 'dead':
-        if (isActive(known)) this.#deathReported(known, statement)
-        else known.incarnation = incarnation
+        if (isActive(member)) this.#deathReported(member, update)
+        else member.incarnation = incarnation
         return
       case 'left':
-        if (known.state === 'left') return
-        known.incarnation = incarnation
-        this.#setState(known, 'left')
-        this.#news.add(statement)
+        if (member.state === 'left') return
+        member.incarnation = incarnation
+        this.#setState(member, 'left')
+        this.#piggyback.add(update)
     }
   }
 
-  #deathReported(member: KnownMember, { incarnation, by }: MemberStatement): void {
+  #deathReported(member: KnownMember, { incarnation, by }: MemberUpdate): void {
     this.#suspect(member, incarnation, by)
     const { suspicion } = member
     if (suspicion === undefined) return
@@ -486,13 +510,13 @@ export class Membership {
     if (suspicion.isOldEnoughForDeath(this.#now, this.#timing)) this.#declareDead(member)
   }
 
-  #confirmAlive(member: KnownMember, statement: MemberStatement, from: NodeId): void {
+  #confirmAlive(member: KnownMember, update: MemberUpdate, from: NodeId): void {
     const wasActive = isActive(member)
-    this.#describe(member, statement)
-    member.incarnation = statement.incarnation
+    this.#describe(member, update)
+    member.incarnation = update.incarnation
     if (member.state !== 'alive') this.#setState(member, 'alive')
-    this.#news.add(statement)
-    // This member may be the first one back from the other side of a partition. Then both sides have much to tell.
+    this.#piggyback.add(update)
+    // This may be the first member back from the other side of a partition, so exchange complete lists.
     if (!wasActive && from === member.node) this.#sendList(from, true, true)
   }
 
@@ -508,7 +532,7 @@ export class Membership {
       this.#setState(member, 'suspect')
     }
     suspicion.updateDeadline(this.size, this.#timing)
-    this.#news.add(this.#statement(member, 'suspect', by))
+    this.#piggyback.add(this.#memberUpdate(member, 'suspect', by))
   }
 
   #tickSuspicion(member: KnownMember, suspicion: Suspicion): void {
@@ -519,7 +543,7 @@ export class Membership {
 
   #declareDead(member: KnownMember): void {
     this.#setState(member, 'dead')
-    this.#news.add(this.#statement(member, 'dead', this.#self.node))
+    this.#piggyback.add(this.#memberUpdate(member, 'dead', this.#self.node))
   }
 
   #setState(member: KnownMember, state: MemberState): void {
@@ -530,9 +554,9 @@ export class Membership {
   }
 
   /** Returns undefined if the table is full and no member can be evicted. */
-  #add(facts: Omit<Member, 'state' | 'sinceMs'>): KnownMember | undefined {
-    if (this.#members.size >= limits.members && !this.#evict(facts.incarnation < 0)) return undefined
-    const member = this.#members.add(facts, this.#now)
+  #add(info: Omit<Member, 'state' | 'sinceMs'>): KnownMember | undefined {
+    if (this.#members.size >= limits.members && !this.#evict(info.incarnation < 0)) return undefined
+    const member = this.#members.add(info, this.#now)
     this.#outputs.push({ kind: 'changed', member: snapshot(member), before: undefined })
     return member
   }
@@ -555,11 +579,11 @@ export class Membership {
 
   #forget(member: KnownMember): void {
     this.#members.delete(member)
-    this.#news.forget(member.node)
+    this.#piggyback.forget(member.node)
     this.#outputs.push({ kind: 'forgotten', node: member.node })
   }
 
-  #describe(member: KnownMember, { incarnation, address, zone, version }: MemberStatement): void {
+  #describe(member: KnownMember, { incarnation, address, zone, version }: MemberUpdate): void {
     if (incarnation <= member.incarnation) return
     const isChanged = address !== member.address || zone !== member.zone || version !== member.version
     member.address = address
@@ -568,7 +592,7 @@ export class Membership {
     if (isChanged) this.#outputs.push({ kind: 'described', member: snapshot(member) })
   }
 
-  // --- telling others -------------------------------------------------------------------------------------------
+  // --- dissemination --------------------------------------------------------------------------------------------
 
   #gossip(): void {
     this.#lastGossipMs = this.#now
@@ -582,14 +606,15 @@ export class Membership {
       if (members.length === 0) break
       this.#send(node, { kind: 'members', members, answer: false })
     }
-    if (!this.#news.empty) this.#due.gossipMs = this.#now + this.#timing.gossipMs
+    if (!this.#piggyback.empty) this.#due.gossipMs = this.#now + this.#timing.gossipMs
   }
 
   /** Exchanges full lists with one member. */
   #exchange(): void {
     const { exchangeMs } = this.#timing
     const scale = Math.max(1, Math.ceil(Math.log2(this.size / 32)) + 1)
-    // The second exchange follows soon. While a node knows few members, it passes news on too few times to reach all.
+    // The second exchange follows soon, because a node that knows few members retransmits updates too few times to
+    // reach all.
     const pauseMs = this.#hasExchanged ? exchangeMs * scale : exchangeMs / 10 + this.#random.below(exchangeMs / 3)
     this.#hasExchanged = true
     this.#due.exchangeMs = this.#now + Math.ceil(pauseMs)
@@ -610,21 +635,22 @@ export class Membership {
   }
 
   /**
-   * Sends all members that are active or departed recently. When two sides of a partition may be meeting, the list also names
-   * those that departed long ago: they may be alive on the other side.
+   * Sends the list of active and recently departed members. When a partition may be healing, the list also includes
+   * members that departed long ago, which may be alive on the other side.
    *
-   * Returns false if a list was sent just before: a short request must not fetch a long answer again and again.
+   * Returns false without sending if the recipient was just sent a list, so that small requests cannot repeatedly
+   * trigger large responses.
    */
   #sendList(to: NodeId, answer: boolean, isReunion = false): boolean {
     const recipient = this.#members.get(to)
-    if (recipient === undefined || this.#now - recipient.listSentMs < listPauseMs) return false
+    if (recipient === undefined || this.#now - recipient.listSentMs < minListIntervalMs) return false
     recipient.listSentMs = this.#now
-    const list = [this.#ownStatement(this.#isLeaving ? 'left' : 'alive')]
+    const list = [this.#ownUpdate(this.#isLeaving ? 'left' : 'alive')]
     const isComplete = isReunion || !isActive(recipient)
     for (const member of this.#members.all()) {
       const isListed = isComplete || isActive(member) || this.#now - member.sinceMs < this.#timing.tellGoneMs
       if (member.incarnation >= 0 && isListed) {
-        list.push(this.#statement(member, member.state, member.suspicion?.accusers[0] ?? this.#self.node))
+        list.push(this.#memberUpdate(member, member.state, member.suspicion?.accusers[0] ?? this.#self.node))
       }
     }
     for (let at = 0; at < list.length; at += limits.memberStatements) {
@@ -638,38 +664,38 @@ export class Membership {
   #leave(): void {
     if (this.#isLeaving) return
     this.#isLeaving = true
-    const statement = this.#ownStatement('left')
-    this.#news.add(statement)
-    const linked = this.#members.pickLinked(farewells)
-    for (const { node } of linked.length > 0 ? linked : this.#members.pick(farewells)) {
-      this.#send(node, { kind: 'members', members: [statement], answer: false })
+    const update = this.#ownUpdate('left')
+    this.#piggyback.add(update)
+    const linked = this.#members.pickLinked(leaveFanout)
+    for (const { node } of linked.length > 0 ? linked : this.#members.pick(leaveFanout)) {
+      this.#send(node, { kind: 'members', members: [update], answer: false })
     }
   }
 
   /**
-   * News for a frame to this node. If the node itself is thought suspect or dead, that comes first, so that it can refute it
-   * (Lifeguard's buddy system).
+   * Returns the updates to piggyback on a frame to `to`. If the recipient is considered suspect or dead, that update
+   * comes first so that it can refute it (Lifeguard's buddy system).
    */
-  #updatesFor(to: NodeId): MemberStatement[] {
-    const updates = this.#news.take(this.size, to)
+  #updatesFor(to: NodeId): MemberUpdate[] {
+    const updates = this.#piggyback.take(this.size, to)
     const member = this.#members.get(to)
     if (member !== undefined && member.state !== 'alive') {
-      const accusers = member.suspicion?.accusers ?? []
-      const by = accusers.includes(this.#self.node) ? undefined : accusers[0]
-      updates.unshift(this.#statement(member, member.state, by ?? this.#self.node))
+      const reporters = member.suspicion?.accusers ?? []
+      const by = reporters.includes(this.#self.node) ? undefined : reporters[0]
+      updates.unshift(this.#memberUpdate(member, member.state, by ?? this.#self.node))
     }
     return updates
   }
 
-  #ownStatement(state: MemberState): MemberStatement {
+  #ownUpdate(state: MemberState): MemberUpdate {
     const { node, address, zone, version } = this.#self
     return { node, address, zone, version, incarnation: this.#incarnation, state, by: node }
   }
 
-  #statement(member: KnownMember, state: MemberState, by: NodeId): MemberStatement {
+  #memberUpdate(member: KnownMember, state: MemberState, by: NodeId): MemberUpdate {
     const { node, address, zone, version } = member
-    const speaker = state === 'left' ? node : by
-    return { node, address, zone, version, incarnation: Math.max(0, member.incarnation), state, by: speaker }
+    const reporter = state === 'left' ? node : by
+    return { node, address, zone, version, incarnation: Math.max(0, member.incarnation), state, by: reporter }
   }
 
   #send(to: NodeId, frame: MembershipFrame): void {
@@ -681,14 +707,14 @@ function snapshot({ node, address, zone, version, incarnation, state, sinceMs }:
   return { node, address, zone, version, incarnation, state, sinceMs }
 }
 
-/** The codec has checked the form. This checks that the statement makes sense. */
-function isValid({ node, incarnation, address, state, zone, version, by }: MemberStatement): boolean {
+/** Validates an update's semantics. The codec has already checked its shape. */
+function isValid({ node, incarnation, address, state, zone, version, by }: MemberUpdate): boolean {
   return (
-    // Only the member itself can say that it left.
+    // Only a member itself can announce that it left.
     (state !== 'left' || by === node) &&
     Number.isSafeInteger(incarnation) &&
     incarnation >= 0 &&
-    incarnation < highestIncarnation &&
+    incarnation < maxIncarnation &&
     Number.isSafeInteger(version) &&
     address.length <= limits.memberTextLength &&
     zone.length <= limits.memberTextLength

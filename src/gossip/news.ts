@@ -1,24 +1,24 @@
 /**
- * Statements about members that are still worth passing on (SWIM's piggyback buffer). Each is sent at most
- * 4 * ceil(log10(N + 1)) times, which reaches all members with high probability. Those sent least often go first.
+ * SWIM's piggyback buffer: membership updates that are still being disseminated. Each is sent at most 4 * ceil(log10(N
+ * + 1)) times, which reaches all members with high probability. The least-sent updates go first.
  *
- * There is one statement for each member, except for suspicions: those of different accusers are kept side by side, because
- * Lifeguard counts them.
+ * There is one update per member, except that suspicions from different reporters are all retained, because Lifeguard
+ * counts them as confirmations.
  */
 import { limits } from '../base/limits.ts'
-import type { MemberStatement, NodeId } from '../wire/frame.ts'
+import type { MemberUpdate, NodeId } from '../wire/frame.ts'
 
-/** A statement is sent at most this many times the logarithm of the fleet size. memberlist's LAN default. */
+/** An update is sent at most this many times the logarithm of the fleet size. memberlist's LAN default. */
 const retransmitFactor = 4
-/** Independent suspicions of one member that are passed on. From Lifeguard. */
-const accusersTold = 4
+/** Maximum independent suspicions of one member that are disseminated. From Lifeguard. */
+const maxSuspicionsPerMember = 4
 
 interface Item {
-  readonly statement: MemberStatement
+  readonly statement: MemberUpdate
   sentCount: number
 }
 
-export class News {
+export class PiggybackQueue {
   readonly #items = new Map<NodeId, Item[]>()
   /** The same items by `sentCount`, so that filling a frame does not scan all items while a large fleet forms. */
   readonly #bySentCount: Set<Item>[] = []
@@ -27,7 +27,7 @@ export class News {
     return this.#items.size === 0
   }
 
-  add(statement: MemberStatement): void {
+  add(statement: MemberUpdate): void {
     const { node, state, incarnation } = statement
     const items = this.#items.get(node) ?? []
     const otherSuspicions =
@@ -39,7 +39,7 @@ export class News {
               item.statement.by !== statement.by,
           )
         : []
-    if (otherSuspicions.length >= accusersTold) return
+    if (otherSuspicions.length >= maxSuspicionsPerMember) return
     for (const item of items) if (!otherSuspicions.includes(item)) this.#bySentCount[item.sentCount]?.delete(item)
     const item = { statement, sentCount: 0 }
     this.#items.set(node, [...otherSuspicions, item])
@@ -51,34 +51,34 @@ export class News {
     this.#items.delete(node)
   }
 
-  /** Takes statements for one frame to `to`, and counts them as sent. The accuser of a suspicion is not told of it. */
-  take(fleetSize: number, to: NodeId, maxCount: number = limits.memberUpdates): MemberStatement[] {
+  /** Returns updates for one frame to `to`, and counts them as sent. An update is not sent back to its reporter. */
+  take(fleetSize: number, to: NodeId, maxCount: number = limits.memberUpdates): MemberUpdate[] {
     if (this.#items.size === 0) return []
-    const taken = this.#leastSent(to, maxCount)
+    const selected = this.#leastSent(to, maxCount)
     const bound = retransmitFactor * Math.ceil(Math.log10(fleetSize + 1))
-    for (const item of taken) {
+    for (const item of selected) {
       this.#bySentCount[item.sentCount]?.delete(item)
       if (++item.sentCount < bound) {
         this.#level(item.sentCount).add(item)
         continue
       }
       const { node } = item.statement
-      const left = (this.#items.get(node) ?? []).filter((one) => one !== item)
-      if (left.length === 0) this.#items.delete(node)
-      else this.#items.set(node, left)
+      const remaining = (this.#items.get(node) ?? []).filter((other) => other !== item)
+      if (remaining.length === 0) this.#items.delete(node)
+      else this.#items.set(node, remaining)
     }
-    return taken.map(({ statement }) => statement)
+    return selected.map(({ statement }) => statement)
   }
 
   #leastSent(to: NodeId, maxCount: number): Item[] {
-    const taken: Item[] = []
+    const selected: Item[] = []
     for (const items of this.#bySentCount) {
       for (const item of items) {
-        if (taken.length === maxCount) return taken
-        if (item.statement.by !== to) taken.push(item)
+        if (selected.length === maxCount) return selected
+        if (item.statement.by !== to) selected.push(item)
       }
     }
-    return taken
+    return selected
   }
 
   #level(sentCount: number): Set<Item> {

@@ -1,4 +1,4 @@
-/** Pings that wait for an ack: the probe of this period, and pings relayed for other nodes. */
+/** Pings awaiting an ack: this period's probe, and pings relayed for other nodes. */
 import { limits } from '../base/limits.ts'
 import type { NodeId } from '../wire/frame.ts'
 import type { KnownMember } from './member-table.ts'
@@ -6,7 +6,7 @@ import type { KnownMember } from './member-table.ts'
 export interface Probe {
   readonly seq: number
   readonly target: KnownMember
-  /** Members that were asked to ping the target, and those of them that got no ack either. */
+  /** Members that were asked to ping the target indirectly, and those of them that nacked. */
   readonly helpers: Set<NodeId>
   readonly nacks: Set<NodeId>
   readonly sentMs: number
@@ -15,7 +15,7 @@ export interface Probe {
   endMs: number
 }
 
-/** A ping sent because `requester` asked for it. `requestSeq` is the number that the requester gave it. */
+/** A ping sent on behalf of `requester`. `requestSeq` is the requester's sequence number for it. */
 interface RelayedPing {
   readonly requester: NodeId
   readonly requestSeq: number
@@ -42,7 +42,7 @@ export class PendingPings {
     this.#relayed.set(seq, ping)
   }
 
-  /** Ends and returns the probe that this ack answers. */
+  /** Completes and returns the probe that this ack matches. */
   endProbe(from: NodeId, seq: number): Probe | undefined {
     const { probe } = this
     if (probe?.seq !== seq || (from !== probe.target.node && !probe.helpers.has(from))) return undefined
@@ -50,7 +50,7 @@ export class PendingPings {
     return probe
   }
 
-  /** Ends and returns the relayed ping that this ack answers. */
+  /** Completes and returns the relayed ping that this ack matches. */
   endRelayed(from: NodeId, seq: number): RelayedPing | undefined {
     const ping = this.#relayed.get(seq)
     if (ping?.target !== from) return undefined
@@ -58,7 +58,7 @@ export class PendingPings {
     return ping
   }
 
-  /** Relayed pings whose requester must now get a nack. Each is returned once; expired pings are dropped. */
+  /** Returns the relayed pings whose requester is now due a nack, each only once, and drops expired pings. */
   takeUnanswered(nowMs: number): RelayedPing[] {
     const unanswered: RelayedPing[] = []
     for (const [seq, ping] of this.#relayed) {

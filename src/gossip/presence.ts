@@ -1,29 +1,29 @@
 /**
- * Presence: the values that agents in a space publish about themselves for a limited time, and at which node. It exists only in
- * memory. Deltas, vectors and disks do not contain it, and nothing waits for it.
+ * Presence: ephemeral values that the agents in a space publish about themselves, each with its node. Presence exists
+ * only in memory. It is not part of deltas, version vectors or storage, and nothing waits for it.
  *
- * A statement carries the time it has left, counted from its arrival, so clocks need not agree. An agent that stays repeats its
- * statement. A statement ends early when its node dies, leaves or restarts. A withdrawal is a statement without a value, kept
- * for as long as the one that it ends could have lasted.
+ * An update carries its remaining lifetime, counted from arrival, so clocks need not agree. An agent stays present by
+ * refreshing its update. An update ends early when its node dies, leaves or restarts. A withdrawal is an update without
+ * a value, retained for as long as the update that it ends could have lasted.
  *
- * A node sends statements to all linked peers that hold the space. If some holders have no link to it, it also passes on what
- * it hears. All nodes repeat a little of what they know now and then. This also reveals pairs without a link: a peer that
- * repeats old statements about a node gets that node's statements passed on.
+ * A node sends updates to all linked peers that replicate the space. If some replicas have no link to it, it also
+ * forwards the updates that it receives. Every node periodically resends a sample of what it knows. This also reveals
+ * unlinked pairs: when a peer resends stale updates about a node, that node's updates are forwarded to it.
  *
- * There are limits for a value, and for the number of agents and their bytes. Statements about one space are sent together, at
- * most every 100 ms, with only the newest of each agent.
+ * Value size, the number of agents and their total bytes are limited. Updates for one space are batched, sent at most
+ * every 100 ms, and coalesced to the newest per agent.
  */
 import { equalBytes } from '../base/bytes.ts'
 import { limits } from '../base/limits.ts'
 import type { Member } from './member-table.ts'
 import type { Membership } from './membership.ts'
-import type { Roster } from './roster.ts'
-import type { NodeId, PresenceFrame, PresenceStatement, SpaceId } from '../wire/frame.ts'
+import type { NeighbourRings } from './roster.ts'
+import type { NodeId, PresenceFrame, PresenceUpdate, SpaceId } from '../wire/frame.ts'
 
 interface PresenceConfig {
   readonly self: NodeId
   readonly members: Pick<Membership, 'member' | 'members'>
-  readonly roster: Pick<Roster, 'get'>
+  readonly roster: Pick<NeighbourRings, 'get'>
   /** The linked peers, with the spaces that they announced; undefined before they did. */
   peers(): Iterable<{ readonly node: NodeId; readonly spaces: ReadonlySet<SpaceId> | undefined }>
 }
@@ -33,25 +33,25 @@ export type PresenceInput =
       readonly kind: 'set'
       readonly space: SpaceId
       readonly agent: string
-      /** What the agent shows, in canonical form. Empty if the agent is no longer present. */
+      /** The agent's value, in canonical encoding. Empty if the agent is no longer present. */
       readonly value: Uint8Array
       readonly ttlMs: number
     }
   | { readonly kind: 'message'; readonly from: NodeId; readonly frame: PresenceFrame }
-  /** A link to the node is up. Another incarnation than before means that the node has restarted. */
+  /** A link to the node is up. A changed `incarnation` (its epoch) means that the node has restarted. */
   | { readonly kind: 'linked'; readonly node: NodeId; readonly incarnation: string }
-  /** The linked node announced the spaces that it holds. */
+  /** The linked node announced the spaces that it replicates. */
   | { readonly kind: 'holds'; readonly node: NodeId; readonly spaces: ReadonlySet<SpaceId> }
   /** The link is down; the node may still be alive. */
   | { readonly kind: 'unlinked'; readonly node: NodeId }
   /** The node is dead, has left or was forgotten. */
   | { readonly kind: 'departed'; readonly node: NodeId }
-  /** This node no longer holds the space. */
+  /** This node no longer replicates the space. */
   | { readonly kind: 'drop'; readonly space: SpaceId }
   | { readonly kind: 'timer' }
 
-export interface Present extends Omit<PresenceStatement, 'version'> {
-  /** When the agent showed it, by the clock of its node. */
+export interface Present extends Omit<PresenceUpdate, 'version'> {
+  /** When the agent published the value, by its node's clock. */
   readonly shownAt: number
 }
 
@@ -66,38 +66,50 @@ export type PresenceOutput =
       readonly value: Uint8Array | undefined
     }
 
-interface Statement extends Omit<PresenceStatement, 'leftMs'> {
+interface StoredUpdate extends Omit<PresenceUpdate, 'leftMs'> {
   readonly untilMs: number
-  /** The peer that sent it; undefined for statements by this node. */
+  /** The peer that sent it; undefined for this node's own updates. */
   readonly from: NodeId | undefined
 }
 
 /** What this node knows of the presence in one space. */
 interface SpaceState {
   readonly space: SpaceId
-  readonly statements: Map<string, Statement>
-  /** Names of the statements to send. */
+  readonly statements: Map<string, StoredUpdate>
+  /** Keys of the updates waiting to be sent. */
   readonly fresh: Set<string>
   sentMs: number
 }
 
-/** Between two frames about one space. Faster than people notice, and slower than a loop that reports every step. */
+/**
+ * Minimum interval between frames for one space. Too short for a user to notice, but longer than one step of a loop
+ * that reports every step.
+ */
 const sendEveryMs = 100
-/** Between two searches for expired statements. */
+/** Minimum interval between sweeps for expired updates. */
 const sweepEveryMs = 250
-/** This often, statements of up to so many bytes are repeated to one peer of each space. Guesses. */
+/** At this interval, up to `repeatBytes` of updates are resent to one peer of each space. Untuned. */
 const repeatEveryMs = 5_000
 const repeatBytes = 8_192
-/** A peer that repeats a statement this much older than the current one has no link to its author. A guess: above any delay. */
-const oldMs = 1_000
-/** How long an author's statements are passed on to a peer without a link to the author. Each old repetition restarts the time. */
-const passOnMs = 60_000
+/**
+ * A peer that resends an update this much older than the current one is assumed to have no link to its author. Untuned:
+ * above any network delay.
+ */
+const staleMs = 1_000
+/**
+ * How long an author's updates are forwarded to a peer that has no link to the author. Each stale resend restarts the
+ * period.
+ */
+const forwardMs = 60_000
 /** The approximate size at which a frame is sent. */
 const frameBytes = 131_072
-/** The approximate size of a statement without its value. */
-const statementBytes = 64
-/** No clock reaches this version. This node does not outbid such a version, since the next might not fit into a frame. */
-const highestVersion = 2 ** 52
+/** The approximate size of an update without its value. */
+const updateOverheadBytes = 64
+/**
+ * No clock reaches this version. This node does not override such a version, since the next one might not fit in a
+ * frame.
+ */
+const maxVersion = 2 ** 52
 
 export class Presence {
   readonly #config: PresenceConfig
@@ -105,14 +117,14 @@ export class Presence {
   /** Spaces that each linked peer announced. */
   readonly #announced = new Map<NodeId, ReadonlySet<SpaceId>>()
   readonly #incarnations = new Map<NodeId, string>()
-  /** Pairs of a peer and a node without a link: until when the peer gets the node's statements passed on. */
+  /** For each (peer, node) pair without a link, the time until which the node's updates are forwarded to the peer. */
   readonly #unlinkedPairs = new Map<string, number>()
   #out: PresenceOutput[] = []
   #count = 0
-  /** How many of the `#count` statements only say that an agent is no longer present. */
+  /** How many of the `#count` updates are withdrawals. */
   #withdrawn = 0
   #bytes = 0
-  /** No statement expires before this time. */
+  /** No update expires before this time. */
   #expiresAt = Infinity
   #sweptMs = -Infinity
   #repeatAt = Infinity
@@ -128,9 +140,9 @@ export class Presence {
     return at
   }
 
-  /** Whether a statement of this size by an agent of this node fits within the limits. */
+  /** Reports whether an update of this size from a local agent fits within the limits. */
   hasRoom(space: SpaceId, agent: string, sizeBytes: number): boolean {
-    return this.#fits(this.#spaces.get(space)?.statements.get(nameOf(this.#config.self, agent)), sizeBytes)
+    return this.#fits(this.#spaces.get(space)?.statements.get(presenceKey(this.#config.self, agent)), sizeBytes)
   }
 
   /** The agents that are present, sorted by agent and then by node. */
@@ -141,7 +153,7 @@ export class Presence {
       if (value.length > 0 && untilMs > nowMs)
         all.push({ node, agent, value, leftMs: untilMs - nowMs, shownAt: version })
     }
-    return all.sort((a, b) => (nameOf(a.node, a.agent) < nameOf(b.node, b.agent) ? -1 : 1))
+    return all.sort((a, b) => (presenceKey(a.node, a.agent) < presenceKey(b.node, b.agent) ? -1 : 1))
   }
 
   handle(input: PresenceInput, nowMs: number): readonly PresenceOutput[] {
@@ -159,7 +171,7 @@ export class Presence {
         break
       }
       case 'holds':
-        this.#greet(input.node, input.spaces, nowMs)
+        this.#sendInitialState(input.node, input.spaces, nowMs)
         break
       case 'unlinked':
         this.#announced.delete(input.node)
@@ -184,67 +196,67 @@ export class Presence {
     return out
   }
 
-  // --- what is known --------------------------------------------------------------------------------------------
+  // --- state ----------------------------------------------------------------------------------------------------
 
   #set(space: SpaceId, agent: string, value: Uint8Array, ttlMs: number, nowMs: number): void {
     const node = this.#config.self
-    const known = this.#spaces.get(space)?.statements.get(nameOf(node, agent))
-    if (value.length === 0 && (known === undefined || known.value.length === 0)) return
+    const current = this.#spaces.get(space)?.statements.get(presenceKey(node, agent))
+    if (value.length === 0 && (current === undefined || current.value.length === 0)) return
     // Versions follow the clock, so that after a restart they are higher than before.
-    const version = Math.max((known?.version ?? 0) + 1, Math.max(0, Math.floor(nowMs)))
-    const untilMs = value.length === 0 ? (known as Statement).untilMs : nowMs + ttlMs
-    this.#keep(space, { node, agent, version, value, untilMs, from: undefined }, nowMs)
+    const version = Math.max((current?.version ?? 0) + 1, Math.max(0, Math.floor(nowMs)))
+    const untilMs = value.length === 0 ? (current as StoredUpdate).untilMs : nowMs + ttlMs
+    this.#store(space, { node, agent, version, value, untilMs, from: undefined }, nowMs)
   }
 
-  #apply(from: NodeId, space: SpaceId, statement: PresenceStatement, nowMs: number): void {
-    const { node, agent, version, leftMs } = statement
-    const known = this.#spaces.get(space)?.statements.get(nameOf(node, agent))
-    if (known !== undefined && version <= known.version) {
-      // Versions are times of the node that the statement is about.
-      if (node !== from && version < known.version - oldMs)
-        this.#unlinkedPairs.set(pairOf(from, node), nowMs + passOnMs)
+  #apply(from: NodeId, space: SpaceId, update: PresenceUpdate, nowMs: number): void {
+    const { node, agent, version, leftMs } = update
+    const current = this.#spaces.get(space)?.statements.get(presenceKey(node, agent))
+    if (current !== undefined && version <= current.version) {
+      // Versions are timestamps from the clock of the update's node.
+      if (node !== from && version < current.version - staleMs)
+        this.#unlinkedPairs.set(pairOf(from, node), nowMs + forwardMs)
       return
     }
     const untilMs = nowMs + leftMs
     if (node === this.#config.self) {
-      if (version >= highestVersion) return
-      // The statement is left from an earlier run of this node. Outbid it with the current value, or with a withdrawal.
-      const { value, untilMs: until } = known ?? { value: nothing, untilMs }
-      this.#keep(space, { node, agent, version: version + 1, value, untilMs: until, from: undefined }, nowMs)
+      if (version >= maxVersion) return
+      // The update is left over from an earlier run of this node. Override it with the current value or a withdrawal.
+      const { value, untilMs: until } = current ?? { value: emptyValue, untilMs }
+      this.#store(space, { node, agent, version: version + 1, value, untilMs: until, from: undefined }, nowMs)
       return
     }
     if (node !== from && !isAlive(this.#config.members.member(node))) return
     // Copy the value, or it would keep the whole packet in memory.
-    const kept: Statement = { node, agent, version, value: statement.value.slice(), untilMs, from }
-    this.#keep(space, kept, nowMs)
+    const stored: StoredUpdate = { node, agent, version, value: update.value.slice(), untilMs, from }
+    this.#store(space, stored, nowMs)
   }
 
-  #keep(space: SpaceId, statement: Statement, nowMs: number): void {
+  #store(space: SpaceId, update: StoredUpdate, nowMs: number): void {
     const state = this.#stateOf(space)
-    const name = nameOf(statement.node, statement.agent)
+    const name = presenceKey(update.node, update.agent)
     const before = state.statements.get(name)
-    if (!this.#fits(before, statement.value.length)) return
+    if (!this.#fits(before, update.value.length)) return
     this.#count += before === undefined ? 1 : 0
-    this.#withdrawn += Number(statement.value.length === 0) - Number(before?.value.length === 0)
-    this.#bytes += statement.value.length - (before?.value.length ?? 0)
-    state.statements.set(name, statement)
-    this.#expiresAt = Math.min(this.#expiresAt, statement.untilMs)
+    this.#withdrawn += Number(update.value.length === 0) - Number(before?.value.length === 0)
+    this.#bytes += update.value.length - (before?.value.length ?? 0)
+    state.statements.set(name, update)
+    this.#expiresAt = Math.min(this.#expiresAt, update.untilMs)
     if (this.#repeatAt === Infinity) this.#repeatAt = nowMs + repeatEveryMs
     state.fresh.add(name)
-    const value = valueAt(statement, nowMs)
+    const value = valueAt(update, nowMs)
     const old = before && valueAt(before, nowMs)
-    if (!isSame(old, value)) this.#changed(space, statement, value)
+    if (!isSame(old, value)) this.#changed(space, update, value)
   }
 
-  #fits(before: Statement | undefined, sizeBytes: number): boolean {
+  #fits(before: StoredUpdate | undefined, sizeBytes: number): boolean {
     const isNew = before === undefined
-    if (isNew && this.#count >= limits.presences) this.#makeRoom()
+    if (isNew && this.#count >= limits.presences) this.#evictWithdrawals()
     if (isNew && this.#count >= limits.presences) return false
     return this.#bytes + sizeBytes - (before?.value.length ?? 0) <= limits.presencesBytes
   }
 
-  /** Forgets withdrawals that were sent. Thousands of agents may come and go within the lifetime of one statement. */
-  #makeRoom(): void {
+  /** Evicts withdrawals that have been sent. Thousands of agents may come and go within the lifetime of one update. */
+  #evictWithdrawals(): void {
     if (this.#withdrawn === 0) return
     for (const { statements, fresh } of this.#spaces.values()) {
       for (const [name, { value }] of statements) {
@@ -264,7 +276,7 @@ export class Presence {
     return state
   }
 
-  #forget(matches: (statement: Statement) => boolean, only?: SpaceId): void {
+  #forget(matches: (statement: StoredUpdate) => boolean, only?: SpaceId): void {
     for (const [space, { statements, fresh }] of this.#spaces) {
       if (only !== undefined && space !== only) continue
       for (const [name, statement] of statements) {
@@ -289,18 +301,18 @@ export class Presence {
     }
   }
 
-  #changed(space: SpaceId, { node, agent }: Statement, value: Uint8Array | undefined): void {
+  #changed(space: SpaceId, { node, agent }: StoredUpdate, value: Uint8Array | undefined): void {
     this.#out.push({ kind: 'changed', space, node, agent, value })
   }
 
-  // --- what is sent ---------------------------------------------------------------------------------------------
+  // --- dissemination --------------------------------------------------------------------------------------------
 
-  /** Linked peers that hold the space. */
+  /** Returns the linked peers that replicate the space. */
   #peers(space: SpaceId): NodeId[] {
     return [...this.#config.peers()].flatMap(({ node, spaces }) => (spaces?.has(space) === true ? [node] : []))
   }
 
-  /** Whether this node has a link to every living member that may hold the space. */
+  /** Reports whether this node has a link to every live member that may replicate the space. */
   #isMesh(space: SpaceId): boolean {
     const { members, roster } = this.#config
     const linked = new Set(Array.from(this.#config.peers(), ({ node }) => node))
@@ -328,25 +340,28 @@ export class Presence {
     }
   }
 
-  /** Greets a peer that now holds the space: with this node's statements, or with all if some holders have no link. */
-  #greet(node: NodeId, spaces: ReadonlySet<SpaceId>, nowMs: number): void {
+  /**
+   * Sends initial state for each space that a peer newly replicates: this node's own updates, or all updates if some
+   * replicas are not linked.
+   */
+  #sendInitialState(node: NodeId, spaces: ReadonlySet<SpaceId>, nowMs: number): void {
     const before = this.#announced.get(node)
     this.#announced.set(node, new Set(spaces))
-    for (const { space, statements: known, fresh } of this.#spaces.values()) {
+    for (const { space, statements: stored, fresh } of this.#spaces.values()) {
       if (!spaces.has(space) || before?.has(space) === true) continue
       const isMesh = this.#isMesh(space)
-      const statements: Statement[] = []
-      for (const [name, one] of known) {
-        // Fresh statements are about to be sent to all peers.
-        if (!fresh.has(name) && (one.from === undefined || !isMesh)) statements.push(one)
+      const statements: StoredUpdate[] = []
+      for (const [name, update] of stored) {
+        // Fresh updates are about to be sent to all peers.
+        if (!fresh.has(name) && (update.from === undefined || !isMesh)) statements.push(update)
       }
       this.#send(node, space, statements, nowMs)
     }
   }
 
   /**
-   * Repeats some statements to one peer, a different one each time. They include statements of other nodes, which may have no
-   * link to the peer; of this node, since frames may be lost; and of the peer itself, which may have restarted.
+   * Resends a sample of updates to one peer, rotating through the peers. The sample covers other nodes, which may have
+   * no link to the peer; this node, since frames may be lost; and the peer itself, which may have restarted.
    */
   #repeat(nowMs: number): void {
     this.#repeatAt = this.#count === 0 ? Infinity : nowMs + repeatEveryMs
@@ -357,18 +372,18 @@ export class Presence {
       if (to === undefined) continue
       const all = [...statements.values()]
       let left = repeatBytes
-      const chosen: Statement[] = []
-      for (const one of spread(all, 37 * this.#repeats)) {
-        if ((left -= one.value.length + statementBytes) < 0) break
-        chosen.push(one)
+      const chosen: StoredUpdate[] = []
+      for (const update of spread(all, 37 * this.#repeats)) {
+        if ((left -= update.value.length + updateOverheadBytes) < 0) break
+        chosen.push(update)
       }
       this.#send(to, space, chosen, nowMs, true)
     }
     this.#repeats++
   }
 
-  #send(to: NodeId, space: SpaceId, all: readonly Statement[], nowMs: number, isRepeat: boolean = false): void {
-    let statements: PresenceStatement[] = []
+  #send(to: NodeId, space: SpaceId, all: readonly StoredUpdate[], nowMs: number, isRepeat: boolean = false): void {
+    let statements: PresenceUpdate[] = []
     let sizeBytes = 0
     const flush = (): void => {
       if (statements.length > 0) this.#out.push({ kind: 'send', to, frame: { kind: 'presence', space, statements } })
@@ -379,40 +394,40 @@ export class Presence {
       const leftMs = Math.min(Math.ceil(untilMs - nowMs), limits.presenceMs)
       if (leftMs <= 0 || (!isRepeat && (node === to || from === to))) continue
       statements.push({ node, agent, version, leftMs, value })
-      sizeBytes += value.length + statementBytes
+      sizeBytes += value.length + updateOverheadBytes
       if (sizeBytes >= frameBytes || statements.length >= limits.framePresences) flush()
     }
     flush()
   }
 }
 
-const nothing = new Uint8Array(0)
+const emptyValue = new Uint8Array(0)
 
-function nameOf(node: NodeId, agent: string): string {
+function presenceKey(node: NodeId, agent: string): string {
   return `${agent}\u0000${node}`
 }
 
-/** Yields all statements, from a different start each time. Early ones come from all parts of the list, so from all nodes. */
-function* spread(all: readonly Statement[], start: number): Generator<Statement, void, void> {
+/** Yields all updates in strides from `start`, so that any prefix samples the whole list and therefore all nodes. */
+function* spread(all: readonly StoredUpdate[], start: number): Generator<StoredUpdate, void, void> {
   const step = Math.ceil(Math.sqrt(all.length))
   for (let first = 0; first < step; first++) {
-    for (let at = first; at < all.length; at += step) yield all[(start + at) % all.length] as Statement
+    for (let at = first; at < all.length; at += step) yield all[(start + at) % all.length] as StoredUpdate
   }
 }
 
-function pairOf(one: NodeId, other: NodeId): string {
-  return `${one} ${other}`
+function pairOf(peer: NodeId, author: NodeId): string {
+  return `${peer} ${author}`
 }
 
 function isAlive(member: Member | undefined): boolean {
   return member?.state === 'alive' || member?.state === 'suspect'
 }
 
-function valueAt({ value, untilMs }: Statement, nowMs: number): Uint8Array | undefined {
+function valueAt({ value, untilMs }: StoredUpdate, nowMs: number): Uint8Array | undefined {
   return value.length > 0 && untilMs > nowMs ? value : undefined
 }
 
-function isSame(one: Uint8Array | undefined, other: Uint8Array | undefined): boolean {
-  if (one === undefined || other === undefined) return one === other
-  return equalBytes(one, other)
+function isSame(a: Uint8Array | undefined, b: Uint8Array | undefined): boolean {
+  if (a === undefined || b === undefined) return a === b
+  return equalBytes(a, b)
 }

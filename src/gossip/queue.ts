@@ -1,16 +1,16 @@
 /**
- * Deltas that wait for one peer. The queue holds their names in order; their bytes are read from the log when they are sent.
+ * The send queue of deltas for one peer. It holds only dots, in order; the bytes are read from the log at send time.
  *
- * A delta leaves at once if the link is idle. While the link is busy, deltas gather and then leave together. A queue that
- * exceeds its limit is dropped and stays closed until the peer has caught up from the log. This costs O(1) here, however far
- * behind the peer is, and does not affect the queues of other peers.
+ * A delta is sent immediately if the link is idle. While the link is busy, deltas accumulate and are sent as a batch. A
+ * queue that exceeds its limit is discarded, and stays closed until the peer catches up from the log. The cost here is
+ * O(1) however far the peer lags, and other peers' queues are unaffected.
  */
 import { limits } from '../base/limits.ts'
 import type { Dot, OriginId, SpaceId } from '../wire/frame.ts'
 
-/** Memory for a dot and its place in the list; the space is a shared reference. A guess, on the safe side. */
+/** Memory of one queue item; the space id is a shared reference. A conservative estimate. */
 const itemBytes = 64
-/** Bytes of deltas in one flush. Measurements elsewhere: 16 to 64 KiB keep a link full and latency low. */
+/** Delta bytes per flush. Measurements elsewhere show that 16 to 64 KiB keep a link full and latency low. */
 const flushBytes: number = 65_536
 
 interface Item {
@@ -19,8 +19,11 @@ interface Item {
   readonly sizeBytes: number
 }
 
-/** Deltas of one space that leave in one frame, as runs of consecutive sequences. They can be applied in this order. */
-interface Parcel {
+/**
+ * Deltas of one space that are sent in one frame, as runs of consecutive sequence numbers, in an order in which they
+ * can be applied.
+ */
+interface DeltaBatch {
   readonly space: SpaceId
   readonly runs: readonly { readonly origin: OriginId; readonly seq: number; readonly count: number }[]
 }
@@ -28,7 +31,7 @@ interface Parcel {
 export class PeerQueue {
   readonly #limitBytes: number
   #items: Item[] = []
-  /** The index of the first item that has not left. */
+  /** The index of the first unsent item. */
   #firstWaiting = 0
   #heldBytes = 0
   /** Bytes that were handed to the link and may still be in its buffers. They count towards the limit. */
@@ -40,7 +43,7 @@ export class PeerQueue {
     this.#limitBytes = limitBytes
   }
 
-  /** Memory in use. Together with the bytes that are leaving, it stays within the limit. */
+  /** Memory in use. Together with the bytes in flight, it stays within the limit. */
   get heldBytes(): number {
     return this.#heldBytes
   }
@@ -78,7 +81,7 @@ export class PeerQueue {
     this.#heldBytes += cost
   }
 
-  /** Call this for all bytes sent over the link, from the queue or past it. */
+  /** Records bytes sent on the link. Call it for all of them, whether or not they came from the queue. */
   sent(sizeBytes: number): void {
     this.#busy = true
     this.#inFlightBytes += sizeBytes
@@ -91,7 +94,7 @@ export class PeerQueue {
   }
 
   /** Takes the oldest deltas, at least one, up to this many bytes. The link then counts as busy. */
-  take(maxBytes: number = flushBytes): readonly Parcel[] {
+  take(maxBytes: number = flushBytes): readonly DeltaBatch[] {
     let bytes = 0
     const from = this.#firstWaiting
     while (this.#firstWaiting < this.#items.length) {
@@ -101,17 +104,17 @@ export class PeerQueue {
       this.#heldBytes -= sizeBytes + itemBytes
       this.#firstWaiting++
     }
-    const taken = parcels(this.#items, from, this.#firstWaiting)
+    const batches = toBatches(this.#items, from, this.#firstWaiting)
     if (this.#firstWaiting > from) this.#busy = true
     if (this.#firstWaiting === this.#items.length) this.#clear()
     else if (this.#firstWaiting > this.#items.length / 2) {
       this.#items = this.#items.slice(this.#firstWaiting)
       this.#firstWaiting = 0
     }
-    return taken
+    return batches
   }
 
-  /** The peer catches up by comparing vectors, so the queue opens again. */
+  /** Reopens the queue, because the peer is catching up through a version vector comparison. */
   catchUp(): void {
     this.#behind = false
   }
@@ -123,8 +126,8 @@ export class PeerQueue {
   }
 }
 
-function parcels(items: readonly Item[], from: number, to: number): Parcel[] {
-  const taken: Parcel[] = []
+function toBatches(items: readonly Item[], from: number, to: number): DeltaBatch[] {
+  const batches: DeltaBatch[] = []
   let runs: { origin: OriginId; seq: number; count: number }[] = []
   let space: SpaceId | undefined
   for (let at = from; at < to; at++) {
@@ -132,11 +135,11 @@ function parcels(items: readonly Item[], from: number, to: number): Parcel[] {
     if (item.space !== space) {
       runs = []
       space = item.space
-      taken.push({ space, runs })
+      batches.push({ space, runs })
     }
     const last = runs.at(-1)
     if (last !== undefined && last.origin === item.dot.origin && last.seq + last.count === item.dot.seq) last.count++
     else runs.push({ ...item.dot, count: 1 })
   }
-  return taken
+  return batches
 }

@@ -1,21 +1,21 @@
 import { describe, expect, test } from 'vitest'
 import type { NodeId, SpaceId } from '../wire/frame.ts'
 import { nodeId, space } from '../../test/support/gossip/fleet.test-kit.ts'
-import { Roster, rings, type RosterMember } from './roster.ts'
+import { NeighbourRings, rings, type RingMember } from './roster.ts'
 
 const other = '00000000000000bb' as SpaceId
 
-function member(index: number, facts: Partial<RosterMember> = {}): RosterMember {
+function member(index: number, facts: Partial<RingMember> = {}): RingMember {
   return { node: nodeId(index), zone: '', spaces: new Set([space]), dialable: true, ...facts }
 }
 
-function rosterOf(members: readonly RosterMember[]): Roster {
-  const roster = new Roster()
+function rosterOf(members: readonly RingMember[]): NeighbourRings {
+  const roster = new NeighbourRings()
   for (const one of members) roster.set(one)
   return roster
 }
 
-function neighbours(roster: Roster, self: RosterMember, of: SpaceId = space): Set<NodeId> {
+function neighbours(roster: NeighbourRings, self: RingMember, of: SpaceId = space): Set<NodeId> {
   const found = new Set<NodeId>()
   for (let ring = 0; ring < rings; ring++) {
     for (const step of [1, -1] as const) {
@@ -44,7 +44,7 @@ describe('Roster', () => {
   test('[G16] a death changes only the neighbours of the dead node', () => {
     const roster = rosterOf(members)
     const before = new Map(members.map((self) => [self.node, neighbours(roster, self)]))
-    const gone = members[17] as RosterMember
+    const gone = members[17] as RingMember
     roster.delete(gone.node)
     for (const self of members) {
       if (self === gone) continue
@@ -56,7 +56,7 @@ describe('Roster', () => {
 
   test('a walk visits every other member once', () => {
     const roster = rosterOf(members)
-    const self = members[3] as RosterMember
+    const self = members[3] as RingMember
     for (const step of [1, -1] as const) {
       const met = [...roster.walk(self, space, 2, step)].map(({ node }) => node)
       expect(new Set(met).size).toBe(199)
@@ -72,7 +72,7 @@ describe('Roster', () => {
       at % 2 === 0 ? one : { ...one, spaces: at % 4 === 1 ? new Set([other]) : undefined },
     )
     const roster = rosterOf(some)
-    const self = some[0] as RosterMember
+    const self = some[0] as RingMember
     const met = [...roster.walk(self, space, 0, 1)]
     expect(met).toHaveLength(149)
     expect(met.every(({ spaces }) => spaces?.has(space) ?? true)).toBe(true)
@@ -97,7 +97,7 @@ describe('Roster', () => {
     roster.set(member(5, { zone: 'far', spaces: new Set([other]) }))
     roster.set(member(6, { spaces: new Set([other]) }))
     expect(roster.size).toBe(200)
-    const self = members[0] as RosterMember
+    const self = members[0] as RingMember
     expect([...roster.walk(self, other, 4, 1)].map(({ node }) => node).toSorted()).toEqual(
       [nodeId(5), nodeId(6)].toSorted(),
     )

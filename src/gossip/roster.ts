@@ -1,128 +1,132 @@
 /**
- * The living members, arranged on rings, from which broadcast chooses its neighbours. Each ring orders all members by a hash
- * of its own, and a node's neighbours are the members before and after it. All nodes with the same list compute the same
- * neighbours, so the relation is mutual without any message. A death changes the neighbours of two nodes on each ring. A few
- * random rings together form an expander graph (Law and Siu, 2003; Rapid, 2018, observes members over such rings).
+ * The live members, arranged on hash rings from which broadcast chooses its neighbours. Each ring orders all members by
+ * a different hash, and a node's neighbours are its predecessor and successor. Nodes with the same member list compute
+ * the same rings, so the relation is symmetric without any messages. A failure changes the neighbours of two nodes per
+ * ring. A few random rings together form an expander graph (Law and Siu, 2003; Rapid, 2018, monitors members over such
+ * rings).
  *
- * The second half of the rings keeps the members of a zone together, so that half of a node's neighbours are near.
+ * The second half of the rings groups members by zone, so that half of a node's neighbours are nearby.
  *
- * The order on the rings does not depend on the node that reads the roster.
+ * The ring order does not depend on the node that computes it.
  */
 import { firstIndex } from '../base/search.ts'
 import type { NodeId, SpaceId } from '../wire/frame.ts'
 
-export interface RosterMember {
+export interface RingMember {
   readonly node: NodeId
   readonly zone: string
-  /** Undefined until the member has announced its spaces. Until then, it is assumed to hold every space. */
+  /** Undefined until the member has announced its spaces. Until then, it is assumed to replicate every space. */
   readonly spaces: ReadonlySet<SpaceId> | undefined
-  /** The owner of the roster can dial the member, or the member can dial the owner. */
+  /** Whether the local node can dial the member, or the member can dial the local node. */
   readonly dialable: boolean
 }
 
 /**
- * A node has two neighbours on each ring. Measured at 1,000 and 10,000 members: with 4 rings the last node is one hop further
- * away, and the number of copies is the same.
+ * The number of rings; a node has two neighbours on each. Measured at 1,000 and 10,000 members: with 4 rings, the
+ * farthest node is one hop further and the number of copies is the same.
  */
 export const rings = 5
 
-interface Seat {
-  readonly member: RosterMember
+interface RingEntry {
+  readonly member: RingMember
   /** The member's position on each ring. */
   readonly positions: readonly number[]
 }
 
-export class Roster {
-  readonly #seats = new Map<NodeId, Seat>()
-  readonly #rings: Seat[][] = Array.from({ length: rings }, () => [])
-  /** Positions of the nodes that called `walk`, whether or not they are in the roster. */
-  readonly #walkers = new WeakMap<RosterMember, readonly number[]>()
+export class NeighbourRings {
+  readonly #entries = new Map<NodeId, RingEntry>()
+  readonly #rings: RingEntry[][] = Array.from({ length: rings }, () => [])
+  /** Cached positions of the nodes that called `walk`, whether or not they are on the rings. */
+  readonly #walkers = new WeakMap<RingMember, readonly number[]>()
   /** Increases with every change. */
   version = 0
 
   get size(): number {
-    return this.#seats.size
+    return this.#entries.size
   }
 
   has(node: NodeId): boolean {
-    return this.#seats.has(node)
+    return this.#entries.has(node)
   }
 
-  get(node: NodeId): RosterMember | undefined {
-    return this.#seats.get(node)?.member
+  get(node: NodeId): RingMember | undefined {
+    return this.#entries.get(node)?.member
   }
 
-  set(member: RosterMember): void {
+  set(member: RingMember): void {
     const { node, zone } = member
-    const before = this.#seats.get(node)
+    const before = this.#entries.get(node)
     if (before !== undefined && isEqual(before.member, member)) return
     this.version++
     if (before !== undefined && before.member.zone === zone) {
-      const seat = { member, positions: before.positions }
-      this.#seats.set(node, seat)
-      this.#rings.forEach((ring, at) => (ring[this.#placeOf(ring, at, before.positions, node)] = seat))
+      const entry = { member, positions: before.positions }
+      this.#entries.set(node, entry)
+      this.#rings.forEach((ring, at) => (ring[this.#indexOf(ring, at, before.positions, node)] = entry))
       return
     }
     this.delete(node)
-    const seat = { member, positions: positionsOf(node, zone) }
-    this.#seats.set(node, seat)
-    this.#rings.forEach((ring, at) => ring.splice(this.#placeOf(ring, at, seat.positions, node), 0, seat))
+    const entry = { member, positions: positionsOf(node, zone) }
+    this.#entries.set(node, entry)
+    this.#rings.forEach((ring, at) => ring.splice(this.#indexOf(ring, at, entry.positions, node), 0, entry))
   }
 
   delete(node: NodeId): void {
-    const seat = this.#seats.get(node)
-    if (seat === undefined) return
+    const entry = this.#entries.get(node)
+    if (entry === undefined) return
     this.version++
-    this.#seats.delete(node)
-    this.#rings.forEach((ring, at) => ring.splice(this.#placeOf(ring, at, seat.positions, node), 1))
+    this.#entries.delete(node)
+    this.#rings.forEach((ring, at) => ring.splice(this.#indexOf(ring, at, entry.positions, node), 1))
   }
 
-  /** Members that hold the space, without `self`; undefined if there are more than `most`. */
-  holders(space: SpaceId, self: NodeId, most: number): NodeId[] | undefined {
-    const found: NodeId[] = []
-    for (const { member } of this.#seats.values()) {
-      if (!holds(member, space) || member.node === self) continue
-      if (found.length === most) return undefined
-      found.push(member.node)
+  /** Returns the members other than `self` that replicate the space, or undefined if there are more than `max`. */
+  holders(space: SpaceId, self: NodeId, max: number): NodeId[] | undefined {
+    const replicas: NodeId[] = []
+    for (const { member } of this.#entries.values()) {
+      if (!replicates(member, space) || member.node === self) continue
+      if (replicas.length === max) return undefined
+      replicas.push(member.node)
     }
-    return found
+    return replicas
   }
 
-  /** Members that hold the space, once round a ring from the position of `self`, in either direction. */
-  *walk(self: RosterMember, space: SpaceId, ringAt: number, step: 1 | -1): Generator<RosterMember> {
-    const ring = this.#rings[ringAt] as readonly Seat[]
+  /**
+   * Yields the members that replicate the space, once around a ring from the position of `self`, in the given
+   * direction.
+   */
+  *walk(self: RingMember, space: SpaceId, ringAt: number, step: 1 | -1): Generator<RingMember> {
+    const ring = this.#rings[ringAt] as readonly RingEntry[]
     let positions = this.#walkers.get(self)
     if (positions === undefined) this.#walkers.set(self, (positions = positionsOf(self.node, self.zone)))
-    const start = this.#placeOf(ring, ringAt, positions, self.node)
+    const start = this.#indexOf(ring, ringAt, positions, self.node)
     const here = ring[start]?.member.node === self.node
     let at = step === 1 ? start + (here ? 1 : 0) : start - 1
     for (let left = ring.length - (here ? 1 : 0); left > 0; left--) {
       at = (at + ring.length) % ring.length
-      const { member } = ring[at] as Seat
-      if (holds(member, space)) yield member
+      const { member } = ring[at] as RingEntry
+      if (replicates(member, space)) yield member
       at += step
     }
   }
 
   /** The index of the node on the ring, or the index where it would be inserted. */
-  #placeOf(ring: readonly Seat[], ringAt: number, positions: readonly number[], node: NodeId): number {
+  #indexOf(ring: readonly RingEntry[], ringAt: number, positions: readonly number[], node: NodeId): number {
     const position = positions[ringAt] as number
     return firstIndex(ring.length, (at) => {
-      const { positions, member } = ring[at] as Seat
-      const there = positions[ringAt] as number
-      return there > position || (there === position && member.node >= node)
+      const { positions, member } = ring[at] as RingEntry
+      const candidate = positions[ringAt] as number
+      return candidate > position || (candidate === position && member.node >= node)
     })
   }
 }
 
-function isEqual(one: RosterMember, other: RosterMember): boolean {
-  if (one.zone !== other.zone || one.dialable !== other.dialable) return false
-  const [mine, theirs] = [one.spaces, other.spaces]
+function isEqual(a: RingMember, b: RingMember): boolean {
+  if (a.zone !== b.zone || a.dialable !== b.dialable) return false
+  const [mine, theirs] = [a.spaces, b.spaces]
   if (mine === undefined || theirs === undefined) return mine === theirs
   return mine === theirs || (mine.size === theirs.size && [...mine].every((space) => theirs.has(space)))
 }
 
-function holds({ spaces }: RosterMember, space: SpaceId): boolean {
+function replicates({ spaces }: RingMember, space: SpaceId): boolean {
   return spaces === undefined || spaces.has(space)
 }
 

@@ -1,22 +1,22 @@
 /**
- * One suspicion: the members that accuse a suspect, and its deadline to refute them (Lifeguard, Dadgar, Phillips, Currey,
- * 2017).
+ * One suspicion: the members that reported it (`accusers`), and the suspect's deadline to refute it (Lifeguard; Dadgar,
+ * Phillips, Currey, 2017).
  *
- * The timeout starts long, because a single accuser may itself be the faulty node, and shrinks with each independent accuser.
- * Two things go beyond the paper: a node that only heard of the suspicion waits longer than the accusers, and every node pings
- * the suspect once more before the deadline.
+ * The timeout starts long, because a single reporter may itself be faulty, and shrinks with each independent
+ * confirmation. Two rules go beyond the paper: a node that suspects only indirectly waits longer than the reporters,
+ * and every node pings the suspect once more before the deadline.
  */
 import type { NodeId } from '../wire/frame.ts'
 import type { MembershipTiming } from './timing.ts'
 
-/** The most accusers that are remembered. A guess: twice as many as it takes for the shortest timeout. */
-const accusersKept = 8
-/** Extra time on a node that only heard of the suspicion; it pings the suspect meanwhile. A guess. */
-const hearsayPeriods = 2
+/** Maximum reporters remembered. Untuned: twice as many as the minimum timeout requires. */
+const maxReporters = 8
+/** Extra periods for a node that suspects only indirectly, during which it pings the suspect. Untuned. */
+const indirectExtraPeriods = 2
 
 export class Suspicion {
   readonly accusers: NodeId[] = []
-  /** This node is an accuser: its own probe failed. */
+  /** Whether this node's own probe failed. */
   #isOwn = false
   #startedMs: number
   #isDeathConfirmed = false
@@ -27,14 +27,14 @@ export class Suspicion {
     this.#startedMs = nowMs
   }
 
-  /** Deaths that others report are believed only after some periods of suspicion. */
+  /** Reports whether the suspicion has lasted long enough to accept a death reported by another member. */
   isOldEnoughForDeath(nowMs: number, { deathPeriods, periodMs }: MembershipTiming): boolean {
     return nowMs - this.#startedMs >= deathPeriods * periodMs
   }
 
-  /** Adds an accuser. Returns false if it was known already, or if there are enough accusers. */
+  /** Adds a reporter. Returns false if it is already recorded or the list is full. */
   accuse(by: NodeId, isOwn: boolean): boolean {
-    if (this.accusers.includes(by) || this.accusers.length >= accusersKept) return false
+    if (this.accusers.includes(by) || this.accusers.length >= maxReporters) return false
     this.accusers.push(by)
     this.#isOwn ||= isOwn
     return true
@@ -45,23 +45,28 @@ export class Suspicion {
     this.#isDeathConfirmed = true
   }
 
-  /** The timeout falls from the longest to the shortest with the logarithm of the number of accusers. */
+  /**
+   * Recomputes the deadline. The timeout falls from maximum to minimum with the logarithm of the number of reporters.
+   */
   updateDeadline(fleetSize: number, timing: MembershipTiming): void {
     // The last ping has its own deadline.
     if (this.#hasPingedLast) return
     const { periodMs, suspicionPeriods, suspicionStretch, confirmations, deathPeriods } = timing
-    const shortest = suspicionPeriods * periodMs * Math.max(1, Math.log10(fleetSize) / 2)
-    const longest = shortest * suspicionStretch
-    const wanted = Math.min(confirmations, fleetSize - 2)
-    const share = wanted <= 0 ? 1 : Math.min(1, Math.log(this.accusers.length) / Math.log(wanted + 1))
-    const extraMs = this.#isOwn ? 0 : hearsayPeriods * periodMs
-    const timeout = longest - (longest - shortest) * share + extraMs
+    const minMs = suspicionPeriods * periodMs * Math.max(1, Math.log10(fleetSize) / 2)
+    const maxMs = minMs * suspicionStretch
+    const expected = Math.min(confirmations, fleetSize - 2)
+    const share = expected <= 0 ? 1 : Math.min(1, Math.log(this.accusers.length) / Math.log(expected + 1))
+    const extraMs = this.#isOwn ? 0 : indirectExtraPeriods * periodMs
+    const timeout = maxMs - (maxMs - minMs) * share + extraMs
     this.#deadlineMs = this.#startedMs + Math.min(timeout, this.#isDeathConfirmed ? deathPeriods * periodMs : Infinity)
   }
 
-  /** Accusers ping the suspect in every period, other nodes only towards the deadline. */
+  /**
+   * Reports whether to ping the suspect: in every period if this node's own probe failed, otherwise only near the
+   * deadline.
+   */
   wantsPing(nowMs: number, { periodMs }: MembershipTiming): boolean {
-    return this.#isOwn || nowMs > this.#deadlineMs - hearsayPeriods * periodMs
+    return this.#isOwn || nowMs > this.#deadlineMs - indirectExtraPeriods * periodMs
   }
 
   /** When `next` is due. */
@@ -69,7 +74,10 @@ export class Suspicion {
     return this.#hasPingedLast ? this.#deadlineMs : this.#deadlineMs - ackMs
   }
 
-  /** The step that is due: ping once more, because this node may have missed a refutation, and after that declare the death. */
+  /**
+   * Returns the step that is due: first a final ping, in case this node missed a refutation, then the declaration of
+   * death.
+   */
   next(nowMs: number, { ackMs }: MembershipTiming): 'ping' | 'declare-dead' {
     if (this.#hasPingedLast) return 'declare-dead'
     this.#hasPingedLast = true

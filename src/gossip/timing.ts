@@ -1,39 +1,48 @@
-/** Timing of membership. For slow networks, stretch all values together. */
+/** Membership timing. For slow networks, scale all values together. */
 export const lanTiming = {
   /** SWIM's protocol period. memberlist's LAN default. */
   periodMs: 1000,
-  /** The time for an ack, before helpers are asked to ping the target. memberlist's LAN default. */
+  /** The ack timeout, after which helpers are asked to ping the target indirectly. memberlist's LAN default. */
   ackMs: 500,
-  /** The time after which a helper reports that it got no ack. A guess: Lifeguard uses 80 % of the ack timeout. */
+  /** The time after which a helper sends a nack. Untuned; Lifeguard uses 80% of the ack timeout. */
   nackMs: 300,
-  /** Members that are asked to ping a target. memberlist's default. */
+  /** Number of members asked to ping a target indirectly. memberlist's default. */
   helpers: 3,
-  /** The shortest suspicion, in periods, up to 100 members; it grows with log10. A longer stall may count as a death. */
+  /**
+   * The minimum suspicion timeout in periods, for up to 100 members; beyond that it grows with log10. A longer stall
+   * may count as a death.
+   */
   suspicionPeriods: 6,
   /**
-   * The longest suspicion, with a single accuser, as a multiple of the shortest. memberlist has 6. Less is enough, because
-   * three accusers usually agree within seconds.
+   * The maximum suspicion timeout, with a single reporter, as a multiple of the minimum. memberlist uses 6. Less
+   * suffices because three reporters usually agree within seconds.
    */
   suspicionStretch: 2,
-  /** Accusers after the first that bring a suspicion down to the shortest. From Lifeguard. */
+  /** Independent confirmations that reduce a suspicion to the minimum timeout. From Lifeguard. */
   confirmations: 3,
-  /** A reported death is believed only of a member that has been suspect for this many periods. A guess: half a suspicion. */
+  /**
+   * A reported death is accepted only for a member that has been suspect for this many periods. Untuned: half a
+   * suspicion timeout.
+   */
   deathPeriods: 3,
-  /** Fresh news waits this long for more to join it. A guess. */
+  /** How long a new update waits to be batched with others. Untuned. */
   newsMs: 10,
-  /** The interval at which news is passed on. memberlist's LAN default. */
+  /** The gossip interval. memberlist's LAN default. */
   gossipMs: 200,
-  /** Members that get the news each time. memberlist's LAN default. */
+  /** The gossip fanout. memberlist's LAN default. */
   gossipNodes: 3,
   /** The interval between exchanges of full lists. It grows with log2 of the fleet size above 32. memberlist's default. */
   exchangeMs: 30_000,
-  /** Full lists name departed members for this long. A guess: ten exchanges, after which all others know. */
+  /** How long full lists include departed members. Untuned: ten exchanges, after which every member knows. */
   tellGoneMs: 300_000,
-  /** The interval at which a dead member is pinged, which reunites the sides of a healed partition. A guess. */
+  /** The interval for pinging a dead member, which reconnects the sides of a healed partition. Untuned. */
   revisitMs: 5000,
-  /** Dead members are forgotten after this time. A guess: longer than most partitions. After longer ones, seeds reunite the sides. */
+  /**
+   * Dead members are forgotten after this time. Untuned: longer than most partitions. After longer ones, the seeds
+   * reconnect the sides.
+   */
   forgetMs: 86_400_000,
-  /** A timer that is later than this means that the event loop stalled. A guess: more than a garbage collection takes. */
+  /** A timer later than this indicates an event loop stall. Untuned: longer than a garbage collection pause. */
   lateMs: 100,
 }
 

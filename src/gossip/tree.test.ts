@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { prng } from '../base/prng.ts'
-import { mostHops, BroadcastTree } from './tree.ts'
+import { maxHops, BroadcastTree } from './tree.ts'
 
 const [a, b, c] = [3, 7, 20] as const
 
@@ -59,7 +59,7 @@ describe('a tree of another writer', () => {
   test('hops have a limit', () => {
     const tree = new BroadcastTree('other')
     tree.arrived(a, 1000, 0)
-    expect(tree.hops).toBe(mostHops)
+    expect(tree.hops).toBe(maxHops)
   })
 })
 

@@ -1,29 +1,29 @@
 /**
- * One writer's broadcast tree in one space, as one node sees it: the peer that brings the writer's deltas (the source), and the
- * peers to push them to.
+ * One node's view of one writer's broadcast tree in one space: the peer that delivers the writer's deltas (the source),
+ * and the peers to push them to.
  *
- * Plumtree keeps the link that was first and prunes the late ones. If delays vary by chance, a different link is first each
- * time. Links are then pruned at random, paths grow long, and two nodes may each choose the other as their source, which cuts
- * off both. Therefore a node here keeps its source. It changes to a peer that has the deltas over fewer hops at about the same
- * time, or to one that is much earlier. A source that stays silent about deltas that others brought is replaced.
+ * Plumtree keeps the link that delivered first and prunes the later ones. With random jitter, a different link is first
+ * each time. Links are then pruned at random, paths grow long, and two nodes may choose each other as source, which
+ * disconnects both. Here, a node therefore keeps its source, and switches only to a peer that delivers at about the
+ * same time over fewer hops, or much earlier. A source that fails to push deltas that others delivered is replaced.
  *
  * broadcast.ts chooses the neighbours and repairs gaps.
  */
 
-/** The most neighbours in one space: 31 in a mesh of 32, or 10 from the rings and others that chose this node. */
+/** Maximum neighbours in one space: 31 in a mesh of 32, or 10 from the rings plus others that chose this node. */
 export const slots = 32
-/** Higher hop counts are sent as this one: a frame has five bits for them. */
-export const mostHops = 31
-/** A slot's byte holds its count of duplicates, then a bit that is set if it asked for no pushes. */
-export const mostDuplicates = 3
+/** Hop counts are capped at this value, because a frame has five bits for them. */
+export const maxHops = 31
+/** A slot's byte holds its duplicate count in the low bits, then the `pruned` bit. */
+export const maxDuplicates = 3
 const pruned = 4
 /**
- * Deltas that come within this time count as simultaneous, and fewer hops decide. A guess: more than the random variation of a
- * few hops in a LAN.
+ * Deltas that arrive within this window count as simultaneous, and the lower hop count wins. Untuned: above the jitter
+ * of a few LAN hops.
  */
 const simultaneousMs = 5
-/** One catch-up may follow from a partition. This many in a row mean that the node is cut off from the tree. */
-const missedInRow = 2
+/** One catch-up may be due to a partition. This many in a row mean that the node is disconnected from the tree. */
+const maxConsecutiveMisses = 2
 const none = -1
 
 export class BroadcastTree {
@@ -38,10 +38,10 @@ export class BroadcastTree {
   #lastMs = 0
   #source = none
   #sourceHops = 0
-  /** The slot of a neighbour that pushed a delta which the source has not pushed yet. */
-  #rival = none
-  #rivalHops = 0
-  #rivalMs = 0
+  /** The slot of a neighbour that pushed a delta before the source did, and so may replace it. */
+  #candidate = none
+  #candidateHops = 0
+  #candidateMs = 0
   /** Deltas in a row that were announced by neighbours, but pushed by none. */
   #missed = 0
 
@@ -67,20 +67,21 @@ export class BroadcastTree {
 
   /** The neighbour in this slot pushed a new delta. */
   arrived(slot: number, hops: number, nowMs: number): void {
-    const isSilent = this.#rival !== none && nowMs - this.#rivalMs > simultaneousMs
+    const isSourceLate = this.#candidate !== none && nowMs - this.#candidateMs > simultaneousMs
     this.resetMissed()
     this.last = slot
     this.#lastMs = nowMs
-    this.hops = Math.min(hops, mostHops)
+    this.hops = Math.min(hops, maxHops)
     if (this.#kind === 'shared') {
-      // The writers that share a tree reach this node over different links, so every link that brings news is needed.
+      // Writers that share a tree reach this node over different links, so every link that delivers new deltas is
+      // needed.
       this.hops = 0
       this.resetDuplicates(slot)
-    } else if (slot === this.#source || this.#source === none || isSilent) this.#follow(slot, this.hops)
-    else if (this.#rival === none) {
-      this.#rival = slot
-      this.#rivalHops = this.hops
-      this.#rivalMs = nowMs
+    } else if (slot === this.#source || this.#source === none || isSourceLate) this.#follow(slot, this.hops)
+    else if (this.#candidate === none) {
+      this.#candidate = slot
+      this.#candidateHops = this.hops
+      this.#candidateMs = nowMs
     }
   }
 
@@ -88,24 +89,29 @@ export class BroadcastTree {
     this.#missed = 0
   }
 
-  /** A delta was announced by neighbours but came by catch-up. Returns true if this has happened too often. */
+  /**
+   * Records a delta that neighbours announced but that arrived by catch-up. Returns true if this has happened too
+   * often.
+   */
   missed(): boolean {
-    if (++this.#missed < missedInRow) return false
+    if (++this.#missed < maxConsecutiveMisses) return false
     this.#missed = 0
     return true
   }
 
-  /** The neighbour in this slot pushed a known delta. Returns the slot whose pushes are redundant, which may be another one. */
+  /**
+   * Records a duplicate push from this slot. Returns the slot whose pushes are redundant, which may be a different one.
+   */
   duplicate(slot: number, hops: number, nowMs: number): number | undefined {
     if (this.#kind === 'own' || this.#kind === 'shared') return slot
     const isLate = nowMs - this.#lastMs > simultaneousMs
     if (slot === this.#source) {
-      const rival = this.#rival
-      this.#rival = none
+      const candidate = this.#candidate
+      this.#candidate = none
       this.#sourceHops = hops
-      if (rival === none) return undefined
-      if (!isLate && this.#rivalHops >= hops) return rival
-      this.#follow(rival, this.#rivalHops)
+      if (candidate === none) return undefined
+      if (!isLate && this.#candidateHops >= hops) return candidate
+      this.#follow(candidate, this.#candidateHops)
       return slot
     }
     if (this.#source !== none && (isLate || hops >= this.#sourceHops)) return slot
@@ -114,17 +120,17 @@ export class BroadcastTree {
     return before === none ? undefined : before
   }
 
-  /** Counts a duplicate from the slot. At `most` duplicates it returns true and starts again from zero. */
-  countDuplicate(slot: number, most: number): boolean {
-    const duplicates = (this.#byte(slot) & mostDuplicates) + 1
+  /** Counts a duplicate from the slot. On reaching `limit`, returns true and resets the count. */
+  countDuplicate(slot: number, limit: number): boolean {
+    const duplicates = (this.#byte(slot) & maxDuplicates) + 1
     this.resetDuplicates(slot)
-    if (duplicates >= most) return true
+    if (duplicates >= limit) return true
     this.#slots[slot] = this.#byte(slot) | duplicates
     return false
   }
 
   resetDuplicates(slot: number): void {
-    this.#slots[slot] = this.#byte(slot) & ~mostDuplicates
+    this.#slots[slot] = this.#byte(slot) & ~maxDuplicates
   }
 
   /** The slot has another node now, or its link is down. */
@@ -133,7 +139,7 @@ export class BroadcastTree {
     this.grafts &= ~(1 << slot)
     if (this.last === slot) this.last = none
     if (this.#source === slot) this.#source = none
-    if (this.#rival === slot) this.#rival = none
+    if (this.#candidate === slot) this.#candidate = none
   }
 
   clear(): void {
@@ -143,7 +149,7 @@ export class BroadcastTree {
   #follow(slot: number, hops: number): void {
     this.#source = slot
     this.#sourceHops = hops
-    this.#rival = none
+    this.#candidate = none
     this.resetDuplicates(slot)
   }
 

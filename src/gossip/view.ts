@@ -1,6 +1,6 @@
 /**
- * What one node knows of a space's overlay: its neighbours, the deltas they have, a tree for each writer, and gaps. This is
- * data; broadcast.ts has the rules.
+ * One node's view of a space's broadcast overlay: its neighbours, the deltas that they have, a tree per writer, and
+ * gaps. It only holds state; the protocol is in broadcast.ts.
  */
 import { limits } from '../base/limits.ts'
 import type { NodeId, OriginId, SpaceId } from '../wire/frame.ts'
@@ -9,7 +9,7 @@ import { slots, BroadcastTree } from './tree.ts'
 /** The key of the tree that writers share once the number of trees has reached its limit. */
 const shared = '' as NodeId
 
-interface PendingNotice {
+interface PendingIHave {
   seq: number
   /** One bit for each neighbour that has the delta, because it sent the delta or received it from this node. */
   informed: number
@@ -25,7 +25,7 @@ export interface Gap {
   pulledMs: number
 }
 
-export class View {
+export class OverlayView {
   readonly space: SpaceId
   readonly #self: NodeId
   mesh = true
@@ -35,14 +35,14 @@ export class View {
   linked = 0
   /** One bit for each neighbour that this node chose. The other neighbours chose this node. */
   chosen = 0
-  /** One bit for each neighbour that asked for notices instead of pushes, for all writers. */
+  /** One bit for each neighbour that asked for IHAVEs instead of pushes, for all writers. */
   noticeOnly = 0
-  /** One bit for each neighbour that gets notices in a mesh. */
+  /** One bit for each neighbour that receives IHAVEs in a mesh. */
   meshListeners = 0
-  /** One bit for each neighbour that cannot compute that it is one. It gets an empty notice to tell it. */
+  /** One bit for each neighbour that cannot derive from the rings that it is one. An empty IHAVE informs it. */
   uninformed = 0
   readonly trees: Map<NodeId, BroadcastTree> = new Map()
-  readonly pending: Map<OriginId, PendingNotice> = new Map()
+  readonly pending: Map<OriginId, PendingIHave> = new Map()
   noticeMs: number = Infinity
   readonly gaps: Map<OriginId, Gap> = new Map()
 
@@ -51,10 +51,10 @@ export class View {
     this.#self = self
   }
 
-  /** The writer's tree. It is created if there is room; otherwise the writer uses the shared tree. */
+  /** Returns the writer's tree, creating it if the limit allows and otherwise falling back to the shared tree. */
   tree(writer: NodeId): BroadcastTree {
-    const known = this.trees.get(writer)
-    if (known !== undefined) return known
+    const existing = this.trees.get(writer)
+    if (existing !== undefined) return existing
     if (this.trees.size >= limits.broadcastTrees && writer !== shared) return this.tree(shared)
     const tree = new BroadcastTree(writer === shared ? 'shared' : writer === this.#self ? 'own' : 'other')
     this.trees.set(writer, tree)
@@ -72,17 +72,17 @@ export class View {
     for (const writer of this.trees.keys()) if (writer !== shared && isDeparted(writer)) this.trees.delete(writer)
   }
 
-  /** Switches between a mesh and trees. Grafts and prunes applied only to the old form. */
+  /** Switches between mesh and tree topology, discarding grafts and prunes, which applied only to the old one. */
   switchForm(): void {
     this.mesh = !this.mesh
     this.noticeOnly = 0
     for (const tree of this.trees.values()) tree.clear()
   }
 
-  /** The node's slot, or undefined if all slots are taken. */
+  /** Returns the node's slot, assigning one if necessary, or undefined if all slots are taken. */
   assignSlot(node: NodeId): number | undefined {
-    const had = this.slotOf.get(node)
-    if (had !== undefined) return had
+    const existing = this.slotOf.get(node)
+    if (existing !== undefined) return existing
     for (let slot = 0; slot < slots; slot++) {
       if (this.nodes[slot] !== undefined) continue
       this.nodes[slot] = node

@@ -1,33 +1,33 @@
 /**
- * Notices when the host's wall clock is set, because it then moves differently from the monotonic clock. A host that
- * sleeps looks the same at first, but its uptime continues.
+ * Detects steps of the host's wall clock by comparing it with the monotonic clock. A host suspend looks the same at
+ * first, but is told apart by the uptime, which keeps running.
  */
 import { uptime } from 'node:os'
 
-/** Smaller differences between two checks are ignored as clock drift. A guess: far below what does harm. */
-const noticedMs = 10_000
+/** Smaller differences between two checks are ignored as drift. Untuned: far below what causes harm. */
+const minStepMs = 10_000
 
 export class ClockWatch {
   /** Called with the change: positive if the clock was set forward, negative if it was set back. */
-  readonly #set: (byMs: number) => void
+  readonly #onStep: (byMs: number) => void
   /** How far the wall clock is ahead of the monotonic clock. */
   #aheadMs: number | undefined
   #sleptMs = sleptMs()
 
-  constructor(set: (byMs: number) => void) {
-    this.#set = set
+  constructor(onStep: (byMs: number) => void) {
+    this.#onStep = onStep
   }
 
-  /** Called for every time that is read, before it is used. */
+  /** Checks a wall-clock reading. Called for every reading before it is used. */
   look(wallMs: number): void {
     const aheadMs = wallMs - performance.now()
     const movedMs = aheadMs - (this.#aheadMs ?? aheadMs)
     this.#aheadMs = aheadMs
-    if (Math.abs(movedMs) < noticedMs) return
+    if (Math.abs(movedMs) < minStepMs) return
     const asleepMs = sleptMs() - this.#sleptMs
     this.#sleptMs += asleepMs
     const byMs = Math.round(movedMs - asleepMs)
-    if (Math.abs(byMs) >= noticedMs) this.#set(byMs)
+    if (Math.abs(byMs) >= minStepMs) this.#onStep(byMs)
   }
 }
 

@@ -1,15 +1,15 @@
 /** Limits how many memory-intensive tasks run at once. The others wait in order. */
 export class ConcurrencyLimit {
-  readonly #atOnce: number
+  readonly #maxConcurrent: number
   #running = 0
   readonly #waiting: (() => void)[] = []
 
-  constructor(atOnce: number) {
-    this.#atOnce = atOnce
+  constructor(maxConcurrent: number) {
+    this.#maxConcurrent = maxConcurrent
   }
 
   async run<T>(work: () => T | Promise<T>): Promise<T> {
-    if (this.#running < this.#atOnce) this.#running++
+    if (this.#running < this.#maxConcurrent) this.#running++
     else await new Promise<void>((resolve) => this.#waiting.push(resolve))
     try {
       return await work()

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { checkEvery, lastTimes, nextTime, timeName } from './cron-times.ts'
+import { checkSchedule, lastTimes, nextTime, timeName } from './cron-times.ts'
 
 const timeZone = 'Europe/Berlin'
 
@@ -23,8 +23,8 @@ test('[TA25] on the days when clocks change, a time that is missing or comes twi
 })
 
 test('a schedule that never occurs, or that cannot be read, is refused', () => {
-  expect(() => checkEvery({ cron: '0 0 30 2 *' }, 0)).toThrow('the schedule 0 0 30 2 * never occurs')
-  expect(() => checkEvery({ cron: '0 25 * * *' }, 0)).toThrow('hour: 25')
-  expect(() => checkEvery({ cron: '* * * * * *' }, 0)).toThrow('cannot be read')
-  expect(() => checkEvery({ cron: '0 9 * * *', timeZone: 'Europe/Nowhere' }, 0)).toThrow('Europe/Nowhere')
+  expect(() => checkSchedule({ cron: '0 0 30 2 *' }, 0)).toThrow('the schedule 0 0 30 2 * never occurs')
+  expect(() => checkSchedule({ cron: '0 25 * * *' }, 0)).toThrow('hour: 25')
+  expect(() => checkSchedule({ cron: '* * * * * *' }, 0)).toThrow('cannot be read')
+  expect(() => checkSchedule({ cron: '0 9 * * *', timeZone: 'Europe/Nowhere' }, 0)).toThrow('Europe/Nowhere')
 })

@@ -5,7 +5,7 @@ import { openLog } from '../../packages/cli/observe/log.ts'
 import { openMetrics, type Metrics } from '../../packages/cli/observe/metrics.ts'
 import { openNode } from './open/open.ts'
 import { openWorld, type System } from '../../packages/world/index.ts'
-import { gaugesOf, observerOf } from '../../packages/cli/observe/observer.ts'
+import { registerNodeGauges, createObserver } from '../../packages/cli/observe/observer.ts'
 
 const quiet = openLog({
   levels: { all: 'error', parts: {} },
@@ -16,9 +16,9 @@ const quiet = openLog({
 
 async function opened(join?: readonly string[]) {
   const metrics = openMetrics()
-  const observer = observerOf({ log: quiet, metrics, tracing: undefined })
+  const observer = createObserver({ log: quiet, metrics, tracing: undefined })
   const node = await openNode({ memory: true, listen: 'ws://127.0.0.1:0', observer, ...(join && { join }) })
-  gaugesOf(metrics, node)
+  registerNodeGauges(metrics, node)
   return { node, metrics }
 }
 

@@ -1,4 +1,4 @@
-/** The parts of a node that shows an earlier moment: see `SkeinNode.asOf`. */
+/** Builds the point-in-time node that `SkeinNode.asOf` returns. */
 import type { NodeConfig } from './node-config.ts'
 import { SkeinError } from '../base/errors.ts'
 import type { Store } from '../store/store.ts'
@@ -6,10 +6,10 @@ import { rewindTo, type TurnPause } from './api/space-then.ts'
 import type { Journal } from './journal.ts'
 import type { SkeinNode } from './node.ts'
 
-/** A guess: a few screens of entries. Those that changed since then are in memory anyway. */
+/** Untuned: a few screens of entries. Entries that changed after the target time are in memory anyway. */
 const cacheBytes = 4 * 1024 * 1024
 
-export function earlierConfig(
+export function pointInTimeConfig(
   { id, replica }: Pick<SkeinNode, 'id' | 'replica'>,
   { agent, custom, name }: NodeConfig,
   store: Store,
@@ -23,15 +23,15 @@ export function earlierConfig(
     durability: 'memory',
     retention: { keepMs: Infinity, keepBytes: Infinity },
     cacheBytes,
-    // The same run of the same node, so its attempts at tasks do not count as broken off.
+    // Reuse the node's epoch, so that its task attempts do not appear interrupted.
     fresh: () => replica.origin.slice(id.length),
     now: () => atMs,
   }
 }
 
-export async function takeNodeBack(
+export async function rewindNode(
   node: Pick<SkeinNode, 'replica' | 'journal' | 'unknown' | 'pruned'>,
-  present: Journal,
+  liveJournal: Journal,
   atMs: number,
   pause: TurnPause,
 ): Promise<void> {
@@ -42,11 +42,11 @@ export async function takeNodeBack(
     } catch (error) {
       if (!(error instanceof SkeinError) || error.code !== 'history_pruned') throw error
       node.pruned.set(space.name, error)
-      // The other spaces can be shown without this one.
+      // The other spaces can still be served without this one.
       if (node.pruned.size === spaces.length) throw error
       node.replica.deleteSpace(space.name, false)
     }
   }
-  const { past } = await present.read(atMs, atMs)
+  const { past } = await liveJournal.read(atMs, atMs)
   for (const [name, values] of past) node.journal.set(name, values.at(-1)?.[1] ?? null)
 }

@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { openMemoryStore, type MemoryStore } from '../store/memory-store.ts'
-import { Journal, keptMs, minuteMs, type JournalHost } from './journal.ts'
+import { Journal, journalRetentionMs, minuteMs, type JournalHost } from './journal.ts'
 import type { SkeinNode } from './node.ts'
 import { MemoryNetwork } from '../../test/support/transport/memory-transport.test-kit.ts'
 import { Fleet } from '../../test/support/node/tasks/clocks.test-kit.ts'
@@ -50,7 +50,7 @@ test('the journal tells what held at each time, and forgets it after a week', as
   ])
   const eur = past.find(([name]) => name[0] === 'budget')?.[1]
   expect([eur?.[0], eur?.length]).toEqual([[startMs + 95 * minuteMs, 906], 26])
-  host.nowMs += keptMs + 1
+  host.nowMs += journalRetentionMs + 1
   journal.write(true)
   await sleep(1)
   expect(host.rows.size).toBe(1)

@@ -1,46 +1,49 @@
 /**
- * The journal: the events of the last days, as this node saw them. Each node keeps its own journal, in local rows beside the audit, because
- * each sees the others differently. Tasks, conflicts and entries are not in it: the log has their past.
+ * The journal: the events of the last few days, as this node observed them. Each node keeps its own, in local rows
+ * beside the audit log, because each has a different view of the others. Tasks, conflicts and entries are not included;
+ * the log has their history.
  *
- * The journal is a set of named values. A row has the values that changed since the row before it, and is written every
- * minute, or at once when a node comes or goes. Every hour, and at the start of the node, a row has all of them, so a reader
- * begins there. A row says `[kind, new names, number of the name, value, …]`.
+ * The journal is a set of named values. A row holds the values that changed since the previous row, and is written
+ * every minute, or immediately when a node comes or goes. Every hour and at startup, a full row holds all values, and
+ * readers start from one. A row is `[kind, new names, name index, value, …]`.
  */
 import { toHex } from '../base/bytes.ts'
 import { limits } from '../base/limits.ts'
-import { encodeValue, valueIn } from '../base/msgpack.ts'
+import { encodeValue, tryDecodeValue } from '../base/msgpack.ts'
 import type { Row, RowRange } from '../base/rows.ts'
-import { listIn, type Value } from '../base/value.ts'
+import { asList, type Value } from '../base/value.ts'
 import { localKey, prefixRange } from '../replica/row-keys.ts'
 
 /**
- * - `node`, id: changes that the node lacks, or the time since when it has been away, as a negative number
- * - `name`, id: the name of a node
- * - `agent`, space, name: the node where it is present, or also the time at which it went away with that node
- * - `budget`, space, key: what is left, or the time since when it has been empty, as a negative number
- * - `drift`, space, kind: how many things differ, how most of them do, and the time of the oldest difference
- * - `down`, space, name: 0, or the time since when a paid agent has not worked, as a negative number
- * - `stuck`, space, task name: agents that get no further
- * - `disk`: 0, or the time since when it refuses writes, as a negative number
+ * The name of a journal value. Times in the values are negated where they share a field with a count.
+ *
+ * - `node`, id: the deltas that the node is missing, or the negated time since which it has been unreachable
+ * - `name`, id: the node's name
+ * - `agent`, space, name: the node at which it is present, with the time if it disappeared with that node
+ * - `budget`, space, key: the remainder, or the negated time since which it has been exhausted
+ * - `drift`, space, kind: the number of drifted resources, the most frequent difference, and the time of the oldest
+ * - `down`, space, name: 0, or the negated time since which a paid agent has been down
+ * - `stuck`, space, task name: the number of agents that make no progress
+ * - `disk`: 0, or the negated time since which it has rejected writes
  */
-export type Name = readonly [
+export type JournalName = readonly [
   kind: 'node' | 'name' | 'agent' | 'budget' | 'drift' | 'down' | 'stuck' | 'disk',
   space?: string,
   key?: string,
 ]
 
-/** The values that a name had, each with the time from which it held. `null`: there was none. */
+/** The values that a name has had, each with its start time. `null` means no value. */
 export type PastValues = readonly (readonly [at: number, value: Value])[]
 
-/** The peer at which an agent is, from its value in the journal. */
-export function agentPlace(value: Value): { readonly peer: string; readonly goneMs: number | undefined } {
+/** Parses an agent's journal value into its node and the time at which it disappeared, if it did. */
+export function parseAgentLocation(value: Value): { readonly peer: string; readonly goneMs: number | undefined } {
   const [peer = '', gone] = typeof value === 'string' ? value.split('@') : []
   return { peer, goneMs: gone === undefined ? undefined : Number(gone) }
 }
 
-interface Seen {
-  readonly past: readonly (readonly [name: Name, past: PastValues])[]
-  /** Times for which nothing is known of nodes and agents, because this node did not run. */
+interface JournalHistory {
+  readonly past: readonly (readonly [name: JournalName, past: PastValues])[]
+  /** Intervals with no information on nodes and agents, because this node was not running. */
   readonly gaps: readonly (readonly [from: number, to: number])[]
 }
 
@@ -51,14 +54,14 @@ export interface JournalHost {
   range(range: RowRange): AsyncIterable<readonly Row[]>
 }
 
-/** `added`: after a start, from the log, about a time in which this node did not run. */
+/** Row kinds. An `added` row is backfilled from the log after a start, for a time when this node was not running. */
 const kinds = { changes: 0, all: 1, start: 2, added: 3 } as const
 
-export const keptMs: number = 7 * 86_400_000
+export const journalRetentionMs: number = 7 * 86_400_000
 export const minuteMs = 60_000
-const wholeEveryMs = 60 * minuteMs
-/** A longer time without a row is one in which the host slept or the node did not run. */
-const silentMs = 3 * minuteMs
+const fullRowIntervalMs = 60 * minuteMs
+/** A longer interval without a row means that the host was suspended or the node was not running. */
+const maxRowGapMs = 3 * minuteMs
 const rowsKey = localKey('journal/')
 
 function rowKey(atMs: number): Uint8Array {
@@ -68,39 +71,39 @@ function rowKey(atMs: number): Uint8Array {
   return key
 }
 
-const timeIn = (key: Uint8Array): number =>
+const decodeRowTime = (key: Uint8Array): number =>
   Number(new DataView(key.buffer, key.byteOffset).getBigUint64(rowsKey.length))
 
 export class Journal {
   readonly #host: JournalHost
-  /** The present values, by their names as JSON. */
+  /** The current values, keyed by their names as JSON. */
   readonly #values = new Map<string, Value>()
   readonly #changed = new Set<string>()
-  /** The numbers of the names since the last row that had all values. */
+  /** The index of each name since the last full row. */
   readonly #numbers = new Map<string, number>()
-  /** Rows that the store does not have yet, by key. It may refuse them for long. */
+  /** Rows not yet in the store, by key. The store may reject writes for a long time. */
   readonly #waiting = new Map<string, Row>()
-  /** Names that get a row with the next minute. */
+  /** Keys of the rows to be stored at the next minute. */
   #next: string[] = []
-  #wholeMs = -Infinity
+  #lastFullRowMs = -Infinity
   #lastMs = 0
 
   constructor(host: JournalHost) {
     this.#host = host
   }
 
-  get(...name: Name): Value | undefined {
+  get(...name: JournalName): Value | undefined {
     return this.#values.get(JSON.stringify(name))
   }
 
-  /** The present values of a kind. */
-  *all(kind: Name[0]): Generator<readonly [name: Name, value: Value]> {
+  /** Yields the current values of one kind. */
+  *all(kind: JournalName[0]): Generator<readonly [name: JournalName, value: Value]> {
     const begin = `["${kind}"`
-    for (const [name, value] of this.#values) if (name.startsWith(begin)) yield [JSON.parse(name) as Name, value]
+    for (const [name, value] of this.#values) if (name.startsWith(begin)) yield [JSON.parse(name) as JournalName, value]
   }
 
   /** Null removes the value. */
-  set(name: Name, value: Value): void {
+  set(name: JournalName, value: Value): void {
     const text = JSON.stringify(name)
     if (JSON.stringify(this.#values.get(text) ?? null) === JSON.stringify(value)) return
     if (!this.#values.has(text) && this.#values.size >= limits.journalValues) return
@@ -114,11 +117,11 @@ export class Journal {
     const nowMs = this.#host.now()
     let lastMs = 0
     for await (const rows of this.#host.range(prefixRange(rowsKey))) {
-      for (const [key] of rows.slice(-1)) lastMs = timeIn(key)
+      for (const [key] of rows.slice(-1)) lastMs = decodeRowTime(key)
     }
     const { past } = await this.#read(lastMs, lastMs)
     const isLasting = (value: Value): boolean =>
-      typeof value === 'number' ? value < 0 : Array.isArray(value) || agentPlace(value).goneMs !== undefined
+      typeof value === 'number' ? value < 0 : Array.isArray(value) || parseAgentLocation(value).goneMs !== undefined
     for (const [name, values] of past) {
       const value = values.at(-1)?.[1] ?? null
       const text = JSON.stringify(name)
@@ -131,10 +134,13 @@ export class Journal {
     return lastMs === 0 ? undefined : lastMs
   }
 
-  /** Writes a row with what has changed. `isDue`: also if nothing has, because the row says that the node runs. */
+  /**
+   * Writes a row with the changed values. With `isDue`, writes it even if nothing changed, as evidence that the node is
+   * running.
+   */
   write(isDue: boolean): void {
     const nowMs = this.#host.now()
-    if (nowMs - this.#wholeMs >= wholeEveryMs) {
+    if (nowMs - this.#lastFullRowMs >= fullRowIntervalMs) {
       this.#write('all', nowMs)
       void this.#prune(nowMs)
     } else if (isDue || this.#changed.size > 0) this.#write('changes', nowMs)
@@ -142,14 +148,14 @@ export class Journal {
   }
 
   #write(kind: Exclude<keyof typeof kinds, 'added'>, nowMs: number): void {
-    const isWhole = kind !== 'changes'
-    if (isWhole) {
-      this.#wholeMs = nowMs
+    const isFull = kind !== 'changes'
+    if (isFull) {
+      this.#lastFullRowMs = nowMs
       this.#numbers.clear()
     }
     const names: string[] = []
     const values: Value[] = []
-    for (const name of isWhole ? this.#values.keys() : this.#changed) {
+    for (const name of isFull ? this.#values.keys() : this.#changed) {
       let number = this.#numbers.get(name)
       if (number === undefined) {
         this.#numbers.set(name, (number = this.#numbers.size))
@@ -160,16 +166,16 @@ export class Journal {
     this.#changed.clear()
     // Two events may have the same time, and a clock may be set back.
     this.#lastMs = Math.max(nowMs, this.#lastMs + 1)
-    this.#keep(this.#lastMs, [kinds[kind], names, ...values])
+    this.#enqueue(this.#lastMs, [kinds[kind], names, ...values])
   }
 
-  /** Adds what the log tells about a time in which this node did not run. */
-  add(atMs: number, values: readonly (readonly [name: Name, value: Value])[]): void {
+  /** Backfills values reconstructed from the log for a time when this node was not running. */
+  add(atMs: number, values: readonly (readonly [name: JournalName, value: Value])[]): void {
     const names = values.map(([name]) => JSON.stringify(name))
-    this.#keep(atMs, [kinds.added, names, ...values.flatMap(([, value], number) => [number, value])])
+    this.#enqueue(atMs, [kinds.added, names, ...values.flatMap(([, value], number) => [number, value])])
   }
 
-  #keep(atMs: number, row: Value): void {
+  #enqueue(atMs: number, row: Value): void {
     const key = rowKey(atMs)
     const value = encodeValue(row).slice()
     const name = toHex(key)
@@ -189,28 +195,30 @@ export class Journal {
   }
 
   async #prune(nowMs: number): Promise<void> {
-    const old = { gte: prefixRange(rowsKey).gte, lt: rowKey(nowMs - keptMs) }
-    // The node may close meanwhile. Then the next hour continues.
+    const old = { gte: prefixRange(rowsKey).gte, lt: rowKey(nowMs - journalRetentionMs) }
+    // The node may close meanwhile. A later hourly run then finishes the job.
     await Array.fromAsync(this.#host.range(old), (rows) =>
       Promise.all(rows.map(([key]) => this.#host.keep(key, undefined))),
     ).catch(() => undefined)
   }
 
-  /** Without an end, the present values belong to the answer too. */
-  read(fromMs: number, toMs?: number): Promise<Seen> {
+  /** Reads the history of an interval. Without `toMs`, it includes the current values. */
+  read(fromMs: number, toMs?: number): Promise<JournalHistory> {
     if (toMs !== undefined) return this.#read(fromMs, toMs)
     this.write(false)
     return this.#read(fromMs, Math.max(this.#host.now(), this.#lastMs))
   }
 
-  async #read(fromMs: number, toMs: number): Promise<Seen> {
-    const from = Math.max(0, fromMs - wholeEveryMs - silentMs)
+  async #read(fromMs: number, toMs: number): Promise<JournalHistory> {
+    const from = Math.max(0, fromMs - fullRowIntervalMs - maxRowGapMs)
     const range = { gte: rowKey(from), lt: rowKey(toMs + 1) }
-    const waiting = [...this.#waiting.values()].filter(([key]) => timeIn(key) >= from && timeIn(key) <= toMs)
+    const waiting = [...this.#waiting.values()].filter(
+      ([key]) => decodeRowTime(key) >= from && decodeRowTime(key) <= toMs,
+    )
     const stored = (await Array.fromAsync(this.#host.range(range))).flat()
-    const rows = new Map([...stored, ...waiting].map(([key, row]) => [timeIn(key), row]))
+    const rows = new Map([...stored, ...waiting].map(([key, row]) => [decodeRowTime(key), row]))
     const reader = new JournalReader(fromMs)
-    for (const [at, row] of [...rows].sort(([one], [other]) => one - other)) reader.take(at, valueIn(row))
+    for (const [at, row] of [...rows].sort(([a], [b]) => a - b)) reader.take(at, tryDecodeValue(row))
     return reader.end(toMs)
   }
 }
@@ -227,44 +235,44 @@ class JournalReader {
   }
 
   take(at: number, row: Value | undefined): void {
-    const [kind, names, ...values] = listIn(row)
+    const [kind, names, ...values] = asList(row)
     const before = this.#beforeMs
-    const isWhole = kind !== kinds.changes
-    // Without a row that has all values, the numbers mean nothing.
-    if (before === undefined && !isWhole) return
+    const isFull = kind !== kinds.changes
+    // Name indexes are meaningless until a full row has been read.
+    if (before === undefined && !isFull) return
     if (kind !== kinds.added) {
-      if (before === undefined ? at > this.#fromMs : kind === kinds.start || at - before > silentMs)
+      if (before === undefined ? at > this.#fromMs : kind === kinds.start || at - before > maxRowGapMs)
         this.#gaps.push([before ?? this.#fromMs, at])
       this.#beforeMs = at
     }
-    const listed = listIn(names).filter((name) => typeof name === 'string')
-    this.#names = isWhole ? listed : [...this.#names, ...listed]
-    const told = new Set<string>()
-    for (let place = 0; place + 1 < values.length; place += 2) {
-      const name = this.#names[values[place] as number]
+    const listed = asList(names).filter((name) => typeof name === 'string')
+    this.#names = isFull ? listed : [...this.#names, ...listed]
+    const included = new Set<string>()
+    for (let index = 0; index + 1 < values.length; index += 2) {
+      const name = this.#names[values[index] as number]
       if (name === undefined) continue
-      told.add(name)
-      this.#add(name, at, values[place + 1] as Value)
+      included.add(name)
+      this.#add(name, at, values[index + 1] as Value)
     }
-    if (isWhole) for (const name of this.#past.keys()) if (!told.has(name)) this.#add(name, at, null)
+    if (isFull) for (const name of this.#past.keys()) if (!included.has(name)) this.#add(name, at, null)
   }
 
   #add(name: string, at: number, value: Value): void {
     const past = this.#past.get(name) ?? []
     this.#past.set(name, past)
-    // Before the beginning, only the last value of a name counts.
+    // Before the start of the interval, only a name's last value matters.
     if (at <= this.#fromMs) past.length = 0
     if (JSON.stringify(past.at(-1)?.[1] ?? null) !== JSON.stringify(value))
       past.push([Math.max(at, this.#fromMs), value])
   }
 
-  end(toMs: number): Seen {
+  end(toMs: number): JournalHistory {
     const before = this.#beforeMs ?? this.#fromMs
-    if (toMs - before > silentMs) this.#gaps.push([before, toMs])
+    if (toMs - before > maxRowGapMs) this.#gaps.push([before, toMs])
     const gaps = this.#gaps
       .map(([from, to]) => [Math.max(from, this.#fromMs), to] as const)
       .filter(([from, to]) => to > from)
     const past = [...this.#past].filter(([, values]) => values.length > 0)
-    return { past: past.map(([name, values]) => [JSON.parse(name) as Name, values]), gaps }
+    return { past: past.map(([name, values]) => [JSON.parse(name) as JournalName, values]), gaps }
   }
 }

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { Network } from './network.ts'
+import { Driver } from './network.ts'
 import type { SkeinNode } from './node.ts'
 
 test('the machine hears of a clock that is set back, although its next timer was postponed', async () => {
@@ -13,7 +13,7 @@ test('the machine hears of a clock that is set back, although its next timer was
     },
   }
   const node = { machine, now: () => nowMs, observer: {}, persist: () => undefined }
-  const network = new Network(node as unknown as SkeinNode, [])
+  const network = new Driver(node as unknown as SkeinNode, [])
   network.start()
   await Promise.resolve()
   machine.wakeAt += 20

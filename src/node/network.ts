@@ -1,4 +1,4 @@
-/** Drives the machine: feeds it with everything that happens, and carries out its outputs in order. It decides nothing. */
+/** The driver: feeds every event to the state machine and executes its outputs in order. It makes no decisions. */
 import type { Input, Output } from './machine/input-output.ts'
 import { SkeinError } from '../base/errors.ts'
 import type { Row } from '../base/rows.ts'
@@ -8,7 +8,7 @@ import type { Connection, ConnectionHandlers, Transport } from '../transport/tra
 import type { NodeId } from '../wire/frame.ts'
 import type { LinkId, LinkOutput } from './machine/links.ts'
 import type { Machine } from './machine/machine.ts'
-import { mostTimerMs } from '../base/waiting/safe-within.ts'
+import { maxTimerMs } from '../base/waiting/safe-within.ts'
 import type { SkeinNode } from './node.ts'
 
 export type LinkFault = LinkOutput & { readonly kind: 'fault' }
@@ -27,11 +27,11 @@ interface Scan {
   next: Promise<IteratorResult<readonly Row[]>>
 }
 
-/** The shortest delay of the event loop that the machine is told. A guess. */
-const lagFromMs = 100
+/** The minimum event loop lag that is reported to the machine. Untuned. */
+const minReportedLagMs = 100
 
-export class Network {
-  /** The error of the latest attempt to meet a peer that failed. */
+export class Driver {
+  /** The error of the most recent failed attempt to connect to a peer. */
   meetingFailed: SkeinError | undefined
   readonly traffic: Traffic = { sentBytes: 0, receivedBytes: 0, sentMessages: 0, receivedMessages: 0 }
   readonly transports: readonly Transport[]
@@ -40,9 +40,9 @@ export class Network {
   readonly #connections = new Map<LinkId, Connection>()
   readonly #dialling = new Map<LinkId, AbortController>()
   readonly #scans = new Map<number, Scan>()
-  /** Links that took everything sent in this step and have nothing buffered. */
+  /** Links that accepted everything sent in this step and have nothing buffered. */
   readonly #drained = new Set<LinkId>()
-  /** Outputs that wait to be carried out. A step taken while others are carried out appends to them. */
+  /** Outputs waiting to be executed. A step taken during execution appends to them. */
   readonly #queue: Output[] = []
   #nextIncoming = 1
   #isExecuting = false
@@ -66,7 +66,7 @@ export class Network {
   }
 
   accept(connection: Connection): ConnectionHandlers {
-    if (this.#state !== 'running') return refuseConnection(connection)
+    if (this.#state !== 'running') return rejectConnection(connection)
     const link = 2 * this.#nextIncoming++ - 1
     return this.#opened(link, connection, false)
   }
@@ -86,9 +86,12 @@ export class Network {
     await Promise.all(this.transports.map((transport) => transport.close()))
   }
 
-  /** The replica was written to. Watchers hear of the change now; the machine takes a step once the current synchronous work is done. */
+  /**
+   * Handles a write to the replica. Watchers are notified now; the machine steps once the current synchronous work is
+   * done.
+   */
   wrote(): void {
-    this.#carryOut(this.#machine.written())
+    this.#executeAll(this.#machine.written())
     if (this.#stepPlanned) return
     this.#stepPlanned = true
     queueMicrotask(() => {
@@ -113,11 +116,11 @@ export class Network {
     } catch (error) {
       return this.#node.broke(error)
     }
-    this.#carryOut(outputs)
+    this.#executeAll(outputs)
     this.#finishSoon()
   }
 
-  #carryOut(outputs: readonly Output[]): void {
+  #executeAll(outputs: readonly Output[]): void {
     if (this.#isExecuting) {
       for (const output of outputs) this.#queue.push(output)
       return
@@ -147,7 +150,9 @@ export class Network {
     })
   }
 
-  /** Reports drained links at the end of this turn of the event loop, so that its writes leave in one message per peer. */
+  /**
+   * Reports drained links at the end of this event loop tick, so that the tick's writes go out in one message per peer.
+   */
   readonly #reportDrained = (): void => {
     this.#willReportDrained = false
     for (const link of this.#drained) {
@@ -228,7 +233,7 @@ export class Network {
   }
 
   #dial(link: LinkId, address: string): void {
-    const transport = this.transports.find((one) => one.supports(address))
+    const transport = this.transports.find((candidate) => candidate.supports(address))
     const dialling = new AbortController()
     this.#dialling.set(link, dialling)
     const dialled =
@@ -244,13 +249,13 @@ export class Network {
     dialled
       .catch((error: unknown) => {
         if (this.#dialling.get(link) !== dialling) return
-        const why =
+        const failure =
           error instanceof SkeinError
             ? error
             : new SkeinError('peer_unreachable', `${address} failed`, { address }, error)
-        this.meetingFailed = why
-        this.#linkFailed(address, why)
-        this.feed({ kind: 'closed', link, why: why.message })
+        this.meetingFailed = failure
+        this.#linkFailed(address, failure)
+        this.feed({ kind: 'closed', link, why: failure.message })
       })
       .finally(() => {
         if (this.#dialling.get(link) === dialling) this.#dialling.delete(link)
@@ -313,12 +318,13 @@ export class Network {
     if (wakeAt >= this.#timerAt || this.#state !== 'running') return
     clearTimeout(this.#timer)
     this.#timerAt = wakeAt
-    const waitMs = Math.min(Math.max(wakeAt - this.#node.now(), 0), mostTimerMs)
+    const waitMs = Math.min(Math.max(wakeAt - this.#node.now(), 0), maxTimerMs)
     const dueMs = performance.now() + waitMs
     this.#timer = setTimeout(() => {
-      this.#late(performance.now() - dueMs)
-      // A timer that seems early means that the clock was set back. The machine must learn the new time, or its timers stand still until the clock has caught up.
-      const isEarly = this.#node.now() < this.#timerAt - lagFromMs
+      this.#reportLag(performance.now() - dueMs)
+      // A timer that fires early means that the clock was stepped back. The machine must learn the new time, or its
+      // timers would stall until the clock caught up.
+      const isEarly = this.#node.now() < this.#timerAt - minReportedLagMs
       const isPostponed = this.#machine.wakeAt > this.#timerAt && !isEarly
       this.#timerAt = Infinity
       if (isPostponed) this.#planTimer()
@@ -327,16 +333,16 @@ export class Network {
     this.#timer.unref()
   }
 
-  /** The machine extends its timeouts when this process itself is late. */
-  #late(ms: number): void {
+  /** Reports event loop lag, by which the machine extends its timeouts. */
+  #reportLag(ms: number): void {
     const lagMs = Math.max(0, Math.round(ms))
     this.#node.observer.late?.(lagMs)
-    if (lagMs >= lagFromMs) this.feed({ kind: 'lag', lagMs })
+    if (lagMs >= minReportedLagMs) this.feed({ kind: 'lag', lagMs })
   }
 }
 
 /** Closes a connection while the node is not ready or is stopping. The peer will dial again. */
-export function refuseConnection(connection: Connection): ConnectionHandlers {
+export function rejectConnection(connection: Connection): ConnectionHandlers {
   connection.close()
   return { message: () => undefined, drained: () => undefined, closed: () => undefined }
 }

@@ -1,4 +1,4 @@
-/** The parts that a node is put together from, and its settings. */
+/** The components and settings from which a node is assembled. */
 import { hostname } from 'node:os'
 import type { Durability } from '../base/rows.ts'
 import { prng } from '../base/prng.ts'
@@ -7,9 +7,9 @@ import type { MachineConfig } from './machine/input-output.ts'
 import type { Retention } from '../replica/prune.ts'
 import type { Store } from '../store/store.ts'
 import type { Transport } from '../transport/transport.ts'
-import { abilitiesOf, noEndpoints, type Endpoints } from './conflicts/workflow-driver.ts'
+import { capabilitiesOf, noEndpoints, type Endpoints } from './conflicts/workflow-driver.ts'
 import type { ArbiterSource } from './fleet/checked-arbiter.ts'
-import type { MakePart } from './part.ts'
+import type { NodeHooksFactory } from './part.ts'
 import type { Observer } from './observer-callbacks.ts'
 
 export interface NodeConfig extends Pick<MachineConfig, 'release'> {
@@ -17,44 +17,44 @@ export interface NodeConfig extends Pick<MachineConfig, 'release'> {
   readonly agent: string
   readonly durability: Durability
   readonly retention: Retention
-  /** How long the audit is kept. Without it, its newest lines are. */
+  /** Retention of the audit log. By default, only its length is limited. */
   readonly auditMs?: number
-  /** How long finished tasks are kept: 30 days by default. */
+  /** Retention of finished tasks: 30 days by default. */
   readonly tasksMs?: number
   readonly cacheBytes: number
-  /** 16 fresh random hexadecimal digits at every call; they must not come from the disk. */
+  /** Returns 16 new random hexadecimal digits on every call. They must not be derived from the disk. */
   fresh(): string
   /**
    * The id of this node: 16 hexadecimal digits, proven by its key. Without a key it is the id in the store, or a new
    * one.
    */
   readonly node?: string
-  /** As people call the node: the name of its host by default. */
+  /** The node's display name: its host name by default. */
   readonly name?: string
   readonly network?: NetworkConfig
-  /** Endpoints that are told of conflicts, are asked about them, or can undo their effects. */
+  /** Endpoints that are notified of conflicts, propose resolutions, or compensate for their effects. */
   readonly workflow?: Endpoints
-  /** Decides which node may do an exclusive task. */
+  /** Decides which node may run an exclusive task. */
   readonly arbiter?: ArbiterSource
-  /** How long a node that disappeared keeps its exclusive tasks: a minute by default. */
+  /** How long an unreachable node keeps its exclusive tasks: one minute by default. */
   readonly sessionMs?: number
   /** Callbacks for logs and metrics. */
   readonly observer?: Observer
   /** Functions of custom conflict rules. */
   readonly custom?: CustomFunctions
-  /** The parts of products that run in this node. */
-  readonly parts?: readonly MakePart[]
+  /** The plugin hooks that run in this node. */
+  readonly parts?: readonly NodeHooksFactory[]
   now(): number
 }
 
 export interface NetworkConfig extends Pick<MachineConfig, 'join' | 'zone' | 'fleet' | 'holds'> {
   readonly transports: readonly Transport[]
-  /** `auto` puts every node that is met on the roster; with `manual` an operator does that. */
+  /** With `auto`, every node that connects is added to the roster. With `manual`, an operator adds them. */
   readonly roster: 'auto' | 'manual'
 }
 
-/** Of a node without a network. */
-export const alone: NetworkConfig = {
+/** The network configuration of a standalone node. */
+export const standaloneNetwork: NetworkConfig = {
   transports: [],
   join: [],
   zone: '',
@@ -63,14 +63,14 @@ export const alone: NetworkConfig = {
   holds: () => false,
 }
 
-/** `known`: the addresses at which peers were met before. */
+/** Builds the machine's configuration. `knownAddresses` are the addresses of previously connected peers. */
 export function machineConfig(
   config: NodeConfig,
   node: string,
-  known: readonly string[],
+  knownAddresses: readonly string[],
   roster: readonly string[],
 ): MachineConfig {
-  const { store, observer, release, network = alone } = config
+  const { store, observer, release, network = standaloneNetwork } = config
   return {
     node,
     incarnation: config.fresh(),
@@ -80,7 +80,7 @@ export function machineConfig(
     retention: config.retention,
     fleet: network.fleet,
     address: network.transports.flatMap(({ addresses }) => addresses)[0] ?? '',
-    join: [...new Set([...network.join, ...known])],
+    join: [...new Set([...network.join, ...knownAddresses])],
     zone: network.zone,
     name: config.name ?? hostname(),
     ...(release !== undefined && { release }),
@@ -89,13 +89,15 @@ export function machineConfig(
     random: prng(Number.parseInt(config.fresh().slice(0, 8), 16)),
     holds: (name) => network.holds(name),
     ...(observer && { figures: observer }),
-    abilities: abilitiesOf(config.workflow ?? noEndpoints),
+    abilities: capabilitiesOf(config.workflow ?? noEndpoints),
     custom: config.custom,
     auditMs: config.auditMs,
   }
 }
 
-/** Does one of these names and prefixes match the space? */
-export function holdsSpace(patterns: readonly string[], space: string): boolean {
-  return patterns.some((one) => (one.endsWith('*') ? space.startsWith(one.slice(0, -1)) : one === space))
+/** Reports whether a space matches one of these names or `prefix*` patterns. */
+export function matchesSpacePattern(patterns: readonly string[], space: string): boolean {
+  return patterns.some((pattern) =>
+    pattern.endsWith('*') ? space.startsWith(pattern.slice(0, -1)) : pattern === space,
+  )
 }

@@ -1,17 +1,17 @@
-/** How long the last writes took to reach the disk of this node, and the disks of all other nodes. */
+/** Measures how long recent writes took to become durable on this node, and on all other nodes. */
 import { SkeinError } from '../base/errors.ts'
 import type { Dot } from '../crdt/dot.ts'
-import type { Applied } from '../replica/replica.ts'
+import type { AppliedDelta } from '../replica/replica.ts'
 import type { Space } from '../replica/space.ts'
 import type { SkeinNode } from './node.ts'
-import type { NodePart } from './part.ts'
+import type { NodeHooks } from './part.ts'
 import type { Commit } from './storage/commits.ts'
-import { number, object, whole, type ValueOf } from '../base/schema.ts'
+import { number, object, integer, type ValueOf } from '../base/schema.ts'
 
 const latency = object({
   medianMs: number,
   p99Ms: number,
-  count: { ...whole, description: 'The number of writes that were measured.' },
+  count: { ...integer, description: 'The number of writes that were measured.' },
 })
 type Latency = ValueOf<typeof latency>
 
@@ -28,34 +28,38 @@ export const latencies = object(
 )
 export interface Latencies extends ValueOf<typeof latencies> {}
 
-/** Times that are kept. A guess: enough for a 99th percentile. */
-const kept = 500
-/** Older ones tell nothing about the present. */
-const recentMs = 600_000
-const reachMs = 10_000
+/** Number of samples retained. Untuned; enough for a 99th percentile. */
+const maxSamples = 500
+/** Older samples no longer reflect current conditions. */
+const maxSampleAgeMs = 600_000
+const replicationTimeoutMs = 10_000
 
-class Times {
-  readonly #all: { readonly atMs: number; readonly tookMs: number }[] = []
+class LatencyWindow {
+  readonly #samples: { readonly atMs: number; readonly tookMs: number }[] = []
   #next = 0
 
   add(tookMs: number): void {
-    this.#all[this.#next++ % kept] = { atMs: performance.now(), tookMs }
+    this.#samples[this.#next++ % maxSamples] = { atMs: performance.now(), tookMs }
   }
 
   get latency(): Latency | undefined {
-    const sinceMs = performance.now() - recentMs
-    const times = this.#all.flatMap(({ atMs, tookMs }) => (atMs < sinceMs ? [] : [tookMs])).sort((a, b) => a - b)
-    const at = (part: number): number => Math.round((times[Math.ceil(part * times.length) - 1] ?? 0) * 100) / 100
-    return times.length === 0 ? undefined : { medianMs: at(0.5), p99Ms: at(0.99), count: times.length }
+    const sinceMs = performance.now() - maxSampleAgeMs
+    const times = this.#samples.flatMap(({ atMs, tookMs }) => (atMs < sinceMs ? [] : [tookMs])).sort((a, b) => a - b)
+    const percentile = (fraction: number): number =>
+      Math.round((times[Math.ceil(fraction * times.length) - 1] ?? 0) * 100) / 100
+    return times.length === 0 ? undefined : { medianMs: percentile(0.5), p99Ms: percentile(0.99), count: times.length }
   }
 }
 
-export class WriteTimes implements NodePart {
+export class WriteTimes implements NodeHooks {
   readonly #node: SkeinNode
-  readonly #disk = new Times()
-  readonly #fleet = new Times()
-  /** The next write is followed to the other nodes. This costs a request to each node, so it happens once for each reading. */
-  #isFollowing = false
+  readonly #disk = new LatencyWindow()
+  readonly #fleet = new LatencyWindow()
+  /**
+   * Whether to measure the replication of the next write. That costs a request to every node, so it is done once per
+   * `read`.
+   */
+  #shouldMeasureNext = false
 
   constructor(node: SkeinNode) {
     this.#node = node
@@ -65,28 +69,28 @@ export class WriteTimes implements NodePart {
     if (durability === 'disk') this.#disk.add(tookMs)
   }
 
-  applied({ own, space, delta }: Applied): void {
-    if (!own || !this.#isFollowing || this.#node.machine.holders.of(space).length === 0) return
-    this.#isFollowing = false
-    void this.#follow(space, delta, this.#node.replica.batch)
+  applied({ own, space, delta }: AppliedDelta): void {
+    if (!own || !this.#shouldMeasureNext || this.#node.machine.holders.of(space).length === 0) return
+    this.#shouldMeasureNext = false
+    void this.#measureReplication(space, delta, this.#node.replica.batch)
   }
 
-  async #follow(space: Space, dot: Dot, batch: number): Promise<void> {
+  async #measureReplication(space: Space, dot: Dot, batch: number): Promise<void> {
     const startedMs = performance.now()
     try {
       // The transaction is still being applied.
       await Promise.resolve()
       await this.#node.whenStored(batch)
-      await this.#node.fleet.reached(space, [dot], { timeoutMs: reachMs })
+      await this.#node.fleet.reached(space, [dot], { timeoutMs: replicationTimeoutMs })
     } catch (error) {
-      // A node that does not confirm in time counts with the full timeout.
+      // A timeout is recorded as a sample with the full timeout duration.
       if (!(error instanceof SkeinError) || error.code !== 'not_reached') return
     }
     this.#fleet.add(performance.now() - startedMs)
   }
 
   read(): Latencies {
-    this.#isFollowing = true
+    this.#shouldMeasureNext = true
     const [disk, fleet] = [this.#disk.latency, this.#fleet.latency]
     return { ...(disk && { disk }), ...(fleet && { fleet }) }
   }

@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest'
 import { State } from '../../test/support/crdt/state.test-model.ts'
 import { register } from '../crdt/types/register.ts'
-import { Buckets, Staging, chunkKey } from './adoption.ts'
+import { LeafRanges, SnapshotStaging, chunkKey } from './adoption.ts'
 import type { Replica } from './replica.ts'
 import { MapRows, commit, openReplica } from '../../test/support/replica/rows.test-kit.ts'
 
@@ -12,13 +12,13 @@ test('a snapshot can be staged before the last rows of the previous one are dele
   const space = replica.open('s')
   const cells = new State().encode()
   const stage = (): void => {
-    space.staging = new Staging(space.number)
+    space.staging = new SnapshotStaging(space.number)
     space.staging.add(cells)
     space.touch()
   }
   stage()
   commit(replica, rows)
-  const seal = { mine: new Map(), theirs: new Map(), buckets: new Buckets(new Uint8Array(0)), lastKeys: ['k'] }
+  const seal = { mine: new Map(), theirs: new Map(), buckets: new LeafRanges(new Uint8Array(0)), lastKeys: ['k'] }
   space.seal({ ...seal, owed: undefined, rule: 'join' }, [])
   space.entry('k')
   commit(replica, rows)
@@ -43,9 +43,9 @@ test('a conflict that begins while cells are settled stays, also after a restart
   write(peer, 'newer', 2_000)
   const space = replica.open('s')
   const seen = new Map(space.vector)
-  space.staging = new Staging(space.number)
+  space.staging = new SnapshotStaging(space.number)
   // The peer lacks the entry.
-  const seal = { mine: seen, theirs: seen, buckets: new Buckets(new Uint8Array(0)), lastKeys: [], owed: undefined }
+  const seal = { mine: seen, theirs: seen, buckets: new LeafRanges(new Uint8Array(0)), lastKeys: [], owed: undefined }
   space.seal({ ...seal, rule: 'settle' }, [])
   space.entry('k')
   const { body = new Uint8Array(0) } = peer.open('s').logs.get(peer.origin)?.entry(1) ?? {}

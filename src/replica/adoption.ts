@@ -1,14 +1,17 @@
 /**
- * Adopting a snapshot of another replica: its vector W, and its cells in some buckets of the tree. The merge uses both vectors
- * (see mergeCell), so a cell is dropped if one side has seen it and no longer holds it. One sealed record makes the result visible,
- * together with the vector reaching W.
+ * Merges a snapshot of another replica, which consists of its version vector W and its cells in some leaf ranges of the
+ * Merkle tree. The merge uses both version vectors (see `mergeCell`), so a cell is dropped if one side has seen it and
+ * no longer holds it. A single commit record makes the result visible, at the same time as the local version vector
+ * reaches W.
  *
- * After the seal the snapshot's cells are still in staged rows. An entry merges its part when it is first used. `fold` walks
- * over the rest in key order, a step at a time. All entries up to the cursor of that walk are merged. An entry beyond it that
- * was merged early has a mark, written in the same batch as its row. An entry without a staged part needs no mark, unless cells are
- * settled: merging it again only removes what W covers, and W does not cover what is written to it later.
+ * After the commit point, the snapshot's cells are still in staged rows. An entry merges its share lazily on first use,
+ * and `fold` walks over the remaining entries in key order, in bounded steps. All entries up to the walk's cursor are
+ * merged. An entry beyond the cursor that was merged early gets a marker, written in the same batch as its row. An
+ * entry without staged cells needs no marker, except under the `settle` rule: merging it again only removes what W
+ * covers, and W does not cover later writes.
  *
- * The tree follows the entries. Until the walk is over the root matches no vector, and the space is catching up.
+ * The Merkle tree is updated as entries are merged. Until the walk completes, its root corresponds to no version
+ * vector, and the space is catching up.
  */
 import { compareBytes, compareUtf8, equalBytes } from '../base/bytes.ts'
 import { Reader, Writer } from '../base/msgpack.ts'
@@ -18,25 +21,28 @@ import { cellKey } from '../crdt/change.ts'
 import { compareSiblings, mergeCell, sameDot, type Sibling, type Siblings } from '../crdt/merge-cell.ts'
 import { covers, readOrigin, writeOrigin, type ReadonlyVector, type Vector } from '../crdt/dot.ts'
 import { decodeSnapshot } from '../crdt/snapshot.ts'
-import { foremost } from '../crdt/types/all-types.ts'
-import { intact } from './damage.ts'
+import { winningSibling } from '../crdt/types/all-types.ts'
+import { assertIntact } from './damage.ts'
 import type { StoredEntry } from './entry.ts'
 import type { Position } from './log.ts'
 import { KeyWriter, table } from './row-keys.ts'
 import type { Space } from './space.ts'
 import { leafCount, leafOf, type Sum } from './tree.ts'
 
-export type CellsOfEntry = ReadonlyMap<string, Siblings>
+export type EntryCells = ReadonlyMap<string, Siblings>
 
 /** Merges a cell of this replica with the same cell of the snapshot. */
 export interface MergeRule {
   (mine: Siblings, theirs: Siblings, key: string, name: string): Siblings
-  /** For a join: the vectors of both sides. */
+  /** For a join, the version vectors of both sides. */
   readonly joins?: { readonly ownVector: ReadonlyVector; readonly theirVector: ReadonlyVector }
 }
 
-/** The parts of a tree that differ, with one bit for a range of adjacent leaves. No bits at all mean the whole tree. */
-export class Buckets {
+/**
+ * The leaf ranges in which two Merkle trees differ, as a bitmap with one bit per range of adjacent leaves. An empty
+ * bitmap means the whole tree.
+ */
+export class LeafRanges {
   readonly bits: Uint8Array
 
   constructor(bits: Uint8Array) {
@@ -49,12 +55,12 @@ export class Buckets {
 
   has(leaf: number): boolean {
     if (this.bits.length === 0) return true
-    const bucket = Math.floor((leaf * this.width) / leafCount)
-    return ((this.bits[bucket >> 3] as number) & (1 << (bucket & 7))) !== 0
+    const range = Math.floor((leaf * this.width) / leafCount)
+    return ((this.bits[range >> 3] as number) & (1 << (range & 7))) !== 0
   }
 }
 
-/** The state of a space at one moment: everything that another replica needs in order to adopt it. */
+/** The state of a space at one instant: everything another replica needs to merge a snapshot of it. */
 export interface SpaceState {
   readonly positions: readonly Position[]
   readonly vector: ReadonlyVector
@@ -62,8 +68,8 @@ export interface SpaceState {
   readonly root: Sum
 }
 
-/** The state at the next stored batch, for a reader that wants the rows as of that moment. */
-export interface Imprint {
+/** The state as of the next stored batch, for a reader that needs the rows at that point. */
+export interface PendingCheckpoint {
   state: SpaceState | undefined
   isStored: boolean
 }
@@ -73,7 +79,7 @@ const row = new Writer()
 
 const part = { record: 0, progress: 1, staging: 2 } as const
 
-function adoptionKey(space: number, which: number): Uint8Array {
+function snapshotMergeKey(space: number, which: number): Uint8Array {
   return keys.start(table.adoption).short(space).ordered(which).bytes
 }
 
@@ -81,43 +87,47 @@ export function chunkKey(space: number, number: number): Uint8Array {
   return keys.start(table.staged).short(space).ordered(0).ordered(number).bytes
 }
 
-function markKey(space: number, key: string): Uint8Array {
+function markerKey(space: number, key: string): Uint8Array {
   return keys.start(table.staged).short(space).ordered(1).text(key).bytes
 }
 
-export function joining(mine: ReadonlyVector, theirs: ReadonlyVector): MergeRule {
+export function joinRule(mine: ReadonlyVector, theirs: ReadonlyVector): MergeRule {
   const join = (ours: Siblings, others: Siblings): Siblings => mergeCell(ours, mine, others, theirs)
   return Object.assign(join, { joins: { ownVector: mine, theirVector: theirs } })
 }
 
-/** For damaged cells: keeps siblings that the snapshot has not seen, and adds those of the snapshot. */
-function replacing(theirVector: ReadonlyVector): MergeRule {
+/**
+ * Returns the rule for corrupt cells: keep the local siblings that the snapshot has not seen, and add the snapshot's
+ * siblings.
+ */
+function replaceRule(theirVector: ReadonlyVector): MergeRule {
   return (mine, theirs) => {
-    const kept = mine.filter((sibling) => !covers(theirVector, sibling))
-    for (const sibling of theirs) kept.push(mine.find((own) => isSame(own, sibling)) ?? sibling)
-    return kept.sort(compareSiblings)
+    const merged = mine.filter((sibling) => !covers(theirVector, sibling))
+    for (const sibling of theirs) merged.push(mine.find((own) => isSame(own, sibling)) ?? sibling)
+    return merged.sort(compareSiblings)
   }
 }
 
 /**
- * For cells that differ although both sides have seen the same and are sound: keeps what both have, and the foremost of the other siblings unless a
- * newer one is among the first. Both sides come to the same cells. A bug may have lost a sibling on either side, so none is taken for removed.
+ * Returns the rule for cells that differ although both sides are intact and have seen the same deltas. It keeps the
+ * common siblings, plus the winner among the disputed ones unless a retained sibling is newer. Both sides arrive at the
+ * same cells. A bug may have lost a sibling on either side, so absence is not treated as removal.
  */
-function settling(seen: ReadonlyVector): MergeRule {
+function settleRule(seen: ReadonlyVector): MergeRule {
   return (mine, theirs, _, name) => {
-    const kept = mine.filter((sibling) => !covers(seen, sibling) || theirs.some((other) => isSame(sibling, other)))
+    const merged = mine.filter((sibling) => !covers(seen, sibling) || theirs.some((other) => isSame(sibling, other)))
     const disputed = [
-      ...mine.filter((sibling) => !kept.includes(sibling)),
+      ...mine.filter((sibling) => !merged.includes(sibling)),
       ...theirs.filter((other) => !mine.some((own) => isSame(own, other))),
     ]
     const type = name.charCodeAt(0)
-    // One dot may have two values here. The greater one comes first.
-    const best = foremost(
+    // One dot may have two values here. Sort the greater value first.
+    const best = winningSibling(
       type,
       disputed.sort((a, b) => compareSiblings(b, a) || compareBytes(b.value, a.value)),
     )
-    if (best !== undefined && foremost(type, [...kept, best]) === best) kept.push(best)
-    return kept.sort(compareSiblings)
+    if (best !== undefined && winningSibling(type, [...merged, best]) === best) merged.push(best)
+    return merged.sort(compareSiblings)
   }
 }
 
@@ -127,43 +137,43 @@ function isSame(a: Sibling, b: Sibling): boolean {
   )
 }
 
-export const noCells: CellsOfEntry = new Map()
+export const noCells: EntryCells = new Map()
 
-export interface AdoptionSeal {
+export interface SnapshotCommit {
   readonly mine: ReadonlyVector
   readonly theirs: ReadonlyVector
-  readonly buckets: Buckets
+  readonly buckets: LeafRanges
   readonly lastKeys: readonly string[]
-  /** The total that folding must add to the root, if known. */
+  /** The sum that the merge must add to the Merkle root, if known. */
   readonly owed: Sum | undefined
   readonly rule: (typeof rules)[number]
 }
 
-/** What becomes of the cells of both sides. Rows have the number of the rule. */
+/** How the cells of the two sides are combined. Rows store the rule's index. */
 const rules = ['join', 'replace', 'settle'] as const
-/** Settled entries that are reported. A guess: more than anybody looks at. */
-const mostReported = 1_000
+/** Maximum number of entries reported under the `settle` rule. Untuned; more than an operator would inspect. */
+const maxReportedEntries = 1_000
 
-/** A sealed snapshot that is being merged into the entries. */
-export class Adoption {
-  readonly #home: Space
-  readonly #seal: AdoptionSeal
+/** A committed snapshot that is being merged into the entries. */
+export class SnapshotMerge {
+  readonly #owner: Space
+  readonly #commit: SnapshotCommit
   readonly #merge: MergeRule
-  #owed: Sum | undefined
+  #remainingSum: Sum | undefined
   /** Everything up to this key is merged. Keys are never empty. */
   #cursor = ''
   #firstChunk = 0
-  /** Chunks before this one are deleted, on disk or in the batch that is being written. */
+  /** Chunks before this index have been deleted, on disk or in the batch being written. */
   #dropped = 0
   #isNew: boolean
-  #moved = false
-  /** Entries that differed although both sides had seen the same. */
+  #isDirty = false
+  /** Keys of entries that differed although both sides had seen the same deltas. */
   readonly settled: string[] = []
   /** Keys ahead of the cursor that were merged since the last flush. */
-  readonly #marks = new Set<string>()
-  readonly #unmarks = new Set<string>()
+  readonly #markersToWrite = new Set<string>()
+  readonly #markersToDelete = new Set<string>()
   #walking = false
-  /** The last decoded chunk: neighbouring keys are usually needed next. */
+  /** Caches the last decoded chunk, because neighbouring keys are usually needed next. */
   #decoded: { readonly number: number; readonly entries: Map<string, Map<string, Sibling[]>> } | undefined
   /** The keys of the chunk that the walk has reached. */
   #walk: { readonly number: number; readonly keys: readonly string[]; at: number } | undefined
@@ -171,69 +181,72 @@ export class Adoption {
   #local: string[] = []
   #localDone = false
 
-  constructor(home: Space, seal: AdoptionSeal, isNew: boolean) {
-    this.#home = home
-    this.#seal = seal
+  constructor(owner: Space, commit: SnapshotCommit, isNew: boolean) {
+    this.#owner = owner
+    this.#commit = commit
     this.#isNew = isNew
-    this.#owed = seal.owed?.slice()
-    const { rule, mine, theirs } = seal
-    this.#merge = rule === 'join' ? joining(mine, theirs) : rule === 'replace' ? replacing(theirs) : settling(theirs)
+    this.#remainingSum = commit.owed?.slice()
+    const { rule, mine, theirs } = commit
+    this.#merge =
+      rule === 'join' ? joinRule(mine, theirs) : rule === 'replace' ? replaceRule(theirs) : settleRule(theirs)
   }
 
-  /** Merges the snapshot's part into an entry, unless that has happened. */
+  /** Merges the snapshot's cells into an entry, unless they are already merged. */
   take(entry: StoredEntry): void {
-    if (this.#isFolded(entry)) {
+    if (this.#isMerged(entry)) {
       entry.adoption = this
       return
     }
     const theirs = this.#staged(entry.key)
-    const { root } = this.#home.tree
+    const { root } = this.#owner.tree
     const before = root.slice()
-    const changed = this.#home.mergeEntry(entry, theirs, this.#merge)
-    // Mark it only now: if rows were damaged, nothing was merged.
+    const changed = this.#owner.mergeEntry(entry, theirs, this.#merge)
+    // Tag the entry only now: if its rows were corrupt, nothing was merged.
     entry.adoption = this
-    const { rule } = this.#seal
-    if (changed && rule === 'settle' && this.settled.length < mostReported) this.settled.push(entry.key)
-    // A join that changed nothing may be repeated. The other rules must not: they would restore what was superseded since, or drop a newer conflict.
+    const { rule } = this.#commit
+    if (changed && rule === 'settle' && this.settled.length < maxReportedEntries) this.settled.push(entry.key)
+    // A join that changed nothing can safely be repeated. The other rules cannot: they would restore values superseded
+    // since, or drop a newer conflict.
     const mayRepeat = theirs.size === 0 && rule !== 'settle'
     if (!changed && (rule === 'join' || mayRepeat)) return
-    if (this.#owed !== undefined) {
+    if (this.#remainingSum !== undefined) {
       for (let i = 0; i < before.length; i++) {
-        this.#owed[i] = (this.#owed[i] as number) - ((root[i] as number) - (before[i] as number))
+        this.#remainingSum[i] = (this.#remainingSum[i] as number) - ((root[i] as number) - (before[i] as number))
       }
     }
-    this.#moved = true
-    if (!mayRepeat && !this.#walking) this.#marks.add(entry.key)
-    this.#home.touch()
+    this.#isDirty = true
+    if (!mayRepeat && !this.#walking) this.#markersToWrite.add(entry.key)
+    this.#owner.touch()
   }
 
-  #isFolded({ key, leaf }: StoredEntry): boolean {
-    if (compareUtf8(key, this.#cursor) <= 0 || !this.#seal.buckets.has(leaf) || this.#marks.has(key)) return true
-    return this.#home.rows.get(markKey(this.#home.number, key)) !== undefined
+  #isMerged({ key, leaf }: StoredEntry): boolean {
+    if (compareUtf8(key, this.#cursor) <= 0 || !this.#commit.buckets.has(leaf) || this.#markersToWrite.has(key))
+      return true
+    return this.#owner.rows.get(markerKey(this.#owner.number, key)) !== undefined
   }
 
-  /** The staged cells of a key, which may be in several chunks. */
-  #staged(key: string): CellsOfEntry {
-    const { lastKeys } = this.#seal
-    let found: Map<string, Sibling[]> | undefined
+  /** Returns the staged cells of a key, which may span several chunks. */
+  #staged(key: string): EntryCells {
+    const { lastKeys } = this.#commit
+    let merged: Map<string, Sibling[]> | undefined
     const isReached = (chunk: number): boolean => compareUtf8(lastKeys[chunk] as string, key) >= 0
     for (let at = firstIndex(lastKeys.length, isReached, this.#firstChunk); at < lastKeys.length; at++) {
       const cells = this.#chunk(at).get(key)
       if (cells === undefined) break
-      if (found === undefined) found = cells
+      if (merged === undefined) merged = cells
       else {
-        found = new Map(found)
-        for (const [name, siblings] of cells) found.set(name, [...(found.get(name) ?? []), ...siblings])
+        merged = new Map(merged)
+        for (const [name, siblings] of cells) merged.set(name, [...(merged.get(name) ?? []), ...siblings])
       }
       if (lastKeys[at] !== key) break
     }
-    return found ?? noCells
+    return merged ?? noCells
   }
 
   #chunk(number: number): Map<string, Map<string, Sibling[]>> {
     if (this.#decoded?.number === number) return this.#decoded.entries
-    const bytes = this.#home.rows.get(chunkKey(this.#home.number, number))
-    intact(bytes !== undefined, 'a staged chunk has no row')
+    const bytes = this.#owner.rows.get(chunkKey(this.#owner.number, number))
+    assertIntact(bytes !== undefined, 'a staged chunk has no row')
     const entries = new Map<string, Map<string, Sibling[]>>()
     decodeSnapshot(bytes, new Map(), (key, type, path, sibling) => {
       const cells = entries.get(key) ?? new Map<string, Sibling[]>()
@@ -244,23 +257,23 @@ export class Adoption {
     return entries
   }
 
-  /** The walk needs the next local keys, in order, from a scan of the entry rows. */
+  /** Whether the walk needs more local keys, in order, from a scan of the entry rows. */
   get wantsKeys(): boolean {
     return this.#local.length === 0 && !this.#localDone
   }
 
   feed(localKeys: readonly string[], done: boolean): void {
     for (const key of localKeys) {
-      if (compareUtf8(key, this.#cursor) > 0 && this.#seal.buckets.has(leafOf(key))) this.#local.push(key)
+      if (compareUtf8(key, this.#cursor) > 0 && this.#commit.buckets.has(leafOf(key))) this.#local.push(key)
     }
     this.#localDone ||= done
   }
 
-  /** Merges up to `most` entries. Returns true when all are merged. */
-  fold(most: number): boolean {
-    const { lastKeys } = this.#seal
+  /** Merges up to `maxEntries` entries. Returns true when all are merged. */
+  fold(maxEntries: number): boolean {
+    const { lastKeys } = this.#commit
     let localAt = 0
-    for (let left = most; left > 0; left--) {
+    for (let left = maxEntries; left > 0; left--) {
       if (localAt === this.#local.length && !this.#localDone) break
       const local = this.#local[localAt]
       const staged = this.#nextStaged()
@@ -270,24 +283,24 @@ export class Adoption {
       if (!isStagedFirst) localAt++
       this.#walking = true
       try {
-        this.#home.entry(key)
+        this.#owner.entry(key)
       } finally {
         this.#walking = false
       }
-      if (!this.#marks.delete(key)) this.#unmarks.add(key)
+      if (!this.#markersToWrite.delete(key)) this.#markersToDelete.add(key)
       this.#cursor = key
-      this.#moved = true
+      this.#isDirty = true
       while (this.#firstChunk < lastKeys.length && compareUtf8(lastKeys[this.#firstChunk] as string, key) <= 0) {
         this.#firstChunk++
       }
     }
     this.#local.splice(0, localAt)
-    if (this.#moved) this.#home.touch()
+    if (this.#isDirty) this.#owner.touch()
     return this.#localDone && this.#local.length === 0 && this.#firstChunk >= lastKeys.length
   }
 
   #nextStaged(): string | undefined {
-    for (let number = this.#firstChunk; number < this.#seal.lastKeys.length; number++) {
+    for (let number = this.#firstChunk; number < this.#commit.lastKeys.length; number++) {
       if (this.#walk?.number !== number) this.#walk = { number, keys: [...this.#chunk(number).keys()], at: 0 }
       const { keys: inChunk } = this.#walk
       for (; this.#walk.at < inChunk.length; this.#walk.at++) {
@@ -298,44 +311,44 @@ export class Adoption {
     return undefined
   }
 
-  /** Does the merged tree differ from what the snapshot promised? False if nothing was promised. */
+  /** Whether the merged Merkle root differs from the one that the snapshot announced. False if it announced none. */
   get isShort(): boolean {
-    return this.#owed?.some((lane) => lane !== 0) === true
+    return this.#remainingSum?.some((lane) => lane !== 0) === true
   }
 
   flush(sink: RowSink): void {
-    const { number } = this.#home
+    const { number } = this.#owner
     if (this.#isNew) {
-      sink.put(adoptionKey(number, part.record), this.#encode())
-      sink.del(adoptionKey(number, part.staging))
+      sink.put(snapshotMergeKey(number, part.record), this.#encode())
+      sink.del(snapshotMergeKey(number, part.staging))
     }
-    if (!this.#moved && !this.#isNew) return
+    if (!this.#isDirty && !this.#isNew) return
     this.#isNew = false
-    this.#moved = false
-    for (const key of this.#marks) sink.put(markKey(number, key), new Uint8Array(0))
-    this.#marks.clear()
-    for (const key of this.#unmarks) {
-      if (this.#home.rows.get(markKey(number, key)) !== undefined) sink.del(markKey(number, key))
+    this.#isDirty = false
+    for (const key of this.#markersToWrite) sink.put(markerKey(number, key), new Uint8Array(0))
+    this.#markersToWrite.clear()
+    for (const key of this.#markersToDelete) {
+      if (this.#owner.rows.get(markerKey(number, key)) !== undefined) sink.del(markerKey(number, key))
     }
-    this.#unmarks.clear()
+    this.#markersToDelete.clear()
     for (; this.#dropped < this.#firstChunk; this.#dropped++) sink.del(chunkKey(number, this.#dropped))
     row.rewind()
     row.string(this.#cursor)
     row.number(this.#firstChunk)
-    row.array(this.#owed?.length ?? 0)
-    for (const lane of this.#owed ?? []) row.number(lane)
-    sink.put(adoptionKey(number, part.progress), row.bytes.subarray(0, row.at))
+    row.array(this.#remainingSum?.length ?? 0)
+    for (const lane of this.#remainingSum ?? []) row.number(lane)
+    sink.put(snapshotMergeKey(number, part.progress), row.bytes.subarray(0, row.at))
   }
 
-  /** Everything is merged: deletes the last rows. */
+  /** Deletes the remaining bookkeeping rows once everything is merged. */
   finish(sink: RowSink): void {
     this.flush(sink)
-    sink.del(adoptionKey(this.#home.number, part.record))
-    sink.del(adoptionKey(this.#home.number, part.progress))
+    sink.del(snapshotMergeKey(this.#owner.number, part.record))
+    sink.del(snapshotMergeKey(this.#owner.number, part.progress))
   }
 
   #encode(): Uint8Array {
-    const { mine, theirs, buckets, lastKeys, rule } = this.#seal
+    const { mine, theirs, buckets, lastKeys, rule } = this.#commit
     row.rewind()
     for (const vector of [mine, theirs]) {
       row.array(2 * vector.size)
@@ -351,8 +364,8 @@ export class Adoption {
     return row.bytes.subarray(0, row.at)
   }
 
-  /** Loads the record when the replica opens. The progress row follows. */
-  static load(home: Space, bytes: Uint8Array): Adoption {
+  /** Loads the commit record when the replica opens. The progress row is then passed to `resume`. */
+  static load(owner: Space, bytes: Uint8Array): SnapshotMerge {
     const reader = new Reader(bytes)
     const readVector = (): Vector => {
       const vector: Vector = new Map()
@@ -361,12 +374,12 @@ export class Adoption {
     }
     const mine = readVector()
     const theirs = readVector()
-    const buckets = new Buckets(reader.bin().slice())
+    const buckets = new LeafRanges(reader.bin().slice())
     const rule = rules[reader.uint()] ?? 'join'
     const lastKeys: string[] = []
     for (let left = reader.array(); left > 0; left--) lastKeys.push(reader.string())
     reader.finish()
-    return new Adoption(home, { mine, theirs, buckets, lastKeys, owed: undefined, rule }, false)
+    return new SnapshotMerge(owner, { mine, theirs, buckets, lastKeys, owed: undefined, rule }, false)
   }
 
   resume(bytes: Uint8Array): void {
@@ -374,31 +387,34 @@ export class Adoption {
     this.#cursor = reader.string()
     this.#firstChunk = this.#dropped = reader.uint()
     const lanes = reader.array()
-    if (lanes > 0) this.#owed = Uint32Array.from({ length: lanes }, () => reader.uint())
+    if (lanes > 0) this.#remainingSum = Uint32Array.from({ length: lanes }, () => reader.uint())
   }
 }
 
-/** Staged chunks before the seal. A first row gives an upper bound of their number, so that they can be removed later. */
-export class Staging {
+/**
+ * Chunks staged before the commit point. A header row stores an upper bound on their number, so that they can be
+ * deleted later.
+ */
+export class SnapshotStaging {
   readonly #space: number
-  readonly #waiting: Uint8Array[] = []
+  readonly #pending: Uint8Array[] = []
   /** The number of chunks that were put into batches. */
   #flushed = 0
   storedCount = 0
-  #announced = 0
+  #reserved = 0
   #abandoned = false
 
-  constructor(space: number, announced: number = 0) {
+  constructor(space: number, reserved: number = 0) {
     this.#space = space
-    this.#announced = announced
+    this.#reserved = reserved
   }
 
   add(cells: Uint8Array): void {
-    this.#waiting.push(cells)
+    this.#pending.push(cells)
   }
 
   get count(): number {
-    return this.#flushed + this.#waiting.length
+    return this.#flushed + this.#pending.length
   }
 
   stored(): void {
@@ -407,35 +423,35 @@ export class Staging {
 
   abandon(): void {
     this.#abandoned = true
-    this.#waiting.length = 0
+    this.#pending.length = 0
   }
 
   /** Returns true when there is nothing left to write. */
   flush(sink: RowSink): boolean {
     if (this.#abandoned) {
-      for (let number = 0; number < this.#announced; number++) sink.del(chunkKey(this.#space, number))
-      sink.del(adoptionKey(this.#space, part.staging))
+      for (let number = 0; number < this.#reserved; number++) sink.del(chunkKey(this.#space, number))
+      sink.del(snapshotMergeKey(this.#space, part.staging))
       return true
     }
-    if (this.count > this.#announced) {
-      // Announce in steps, so that this small row is rarely written.
-      this.#announced = this.count + 256
+    if (this.count > this.#reserved) {
+      // Raise the bound in steps, so that the header row is rarely rewritten.
+      this.#reserved = this.count + 256
       row.rewind()
-      row.number(this.#announced)
-      sink.put(adoptionKey(this.#space, part.staging), row.bytes.subarray(0, row.at))
+      row.number(this.#reserved)
+      sink.put(snapshotMergeKey(this.#space, part.staging), row.bytes.subarray(0, row.at))
     }
-    for (const cells of this.#waiting) sink.put(chunkKey(this.#space, this.#flushed++), cells)
-    this.#waiting.length = 0
+    for (const cells of this.#pending) sink.put(chunkKey(this.#space, this.#flushed++), cells)
+    this.#pending.length = 0
     return false
   }
 
-  static load(space: number, bytes: Uint8Array): Staging {
-    return new Staging(space, new Reader(bytes).uint())
+  static load(space: number, bytes: Uint8Array): SnapshotStaging {
+    return new SnapshotStaging(space, new Reader(bytes).uint())
   }
 }
 
-/** The part of an adoption that a row of this table holds. */
-export function adoptionPart(key: Uint8Array): keyof typeof part {
+/** Returns which part of a snapshot merge is stored under this row key. */
+export function snapshotMergePart(key: Uint8Array): keyof typeof part {
   const which = key.at(-1)
   return which === part.record ? 'record' : which === part.progress ? 'progress' : 'staging'
 }

@@ -5,7 +5,7 @@ import { decodeDelta } from '../crdt/delta.ts'
 import type { OriginId } from '../crdt/dot.ts'
 import { register } from '../crdt/types/register.ts'
 import { decodePacket, encodePacket } from '../wire/codec.ts'
-import type { TreeOffer } from '../wire/frame.ts'
+import type { SnapshotBegin } from '../wire/frame.ts'
 import { OriginContext } from './anchors.ts'
 import { Context } from './context.ts'
 import type { Replica } from './replica.ts'
@@ -175,7 +175,7 @@ describe('contexts of many origins', () => {
     const from = openReplica(rows as MapRows, 'dddddddddddddddd').open('s')
     const { positions } = from.state()
     const heads = positions.map((stand, at) => headOf(from, stand, positions[at - 1]?.context))
-    const offer: TreeOffer = {
+    const offer: SnapshotBegin = {
       kind: 'tree-offer',
       space: from.id,
       session: 1,
@@ -186,7 +186,7 @@ describe('contexts of many origins', () => {
     }
     const packet = encodePacket([offer])
     expect(packet.length).toBeLessThan(120 * positions.length)
-    const [arrived] = decodePacket(packet.slice()).frames as [TreeOffer]
+    const [arrived] = decodePacket(packet.slice()).frames as [SnapshotBegin]
     const disk = new MapRows()
     const replica = openReplica(disk, 'eeeeeeeeeeeeeeee')
     const into = replica.open('s')

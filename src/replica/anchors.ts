@@ -1,21 +1,26 @@
 /**
- * The starting points of the origins' contexts. The first delta of an origin lists everything that its writer had seen. That
- * context is stored once, as an *anchor*, in the form of changes to an earlier anchor. Anchors never change, so others can
- * build on them. The origin's writer row holds what it has seen since its own anchor.
+ * Compact storage for the causal contexts of origins. The first delta of an origin lists everything its writer had
+ * seen. That context is stored once, as an *anchor*, encoded as a diff against an earlier anchor. Anchors are
+ * immutable, so others can build on them. An origin's writer row holds only what it has seen since its own anchor.
  */
 import { Reader, Writer } from '../base/msgpack.ts'
 import type { RowSink } from '../base/rows.ts'
 import { nodeOf, type Dot, type OriginId, type Seen, type Vector } from '../crdt/dot.ts'
 import { Context, type NumberedDot } from './context.ts'
-import { intact } from './damage.ts'
+import { assertIntact } from './damage.ts'
 import type { Names } from './names.ts'
 import { KeyWriter, table } from './row-keys.ts'
 import type { SpaceBase } from './space-base.ts'
 
-/** A context of fewer origins is stored without an anchor. A guess: below this, a row of its own costs more than it saves. */
-const anchorFrom = 16
-/** An origin that has met this many new origins gets a new anchor, since its row lists them at each write. A guess. */
-const anchorAgain = 256
+/**
+ * A context with fewer origins is stored without an anchor. Untuned: below this size, a separate row costs more than it
+ * saves.
+ */
+const minAnchorOrigins = 16
+/**
+ * An origin gets a new anchor after seeing this many new origins, because its row lists them on every write. Untuned.
+ */
+const reanchorThreshold = 256
 
 interface Anchor {
   /** 0 for the empty anchor, which has no row. */
@@ -29,28 +34,28 @@ interface AnchorRow {
   readonly changes: readonly NumberedDot[]
 }
 
-type AnchorHome = Pick<SpaceBase, 'number' | 'origins'>
+type AnchorOwner = Pick<SpaceBase, 'number' | 'origins'>
 
 const keys = new KeyWriter()
 const row = new Writer()
 const noAnchor: Anchor = { id: 0, context: Context.none }
 
 export class Anchors {
-  readonly #home: AnchorHome
+  readonly #owner: AnchorOwner
   readonly #byId = new Map<number, Anchor>([[0, noAnchor]])
   readonly #parents = new Map<number, number>()
-  /** The newest anchor of each node, and the newest of all. New contexts differ little from them. */
-  readonly #ofNode = new Map<string, Anchor>()
+  /** The newest anchor per node, and the newest overall. New contexts usually differ little from these. */
+  readonly #newestByNode = new Map<string, Anchor>()
   #newest = noAnchor
   #lastId = 0
   #unwritten: AnchorRow[] = []
 
-  constructor(home: AnchorHome) {
-    this.#home = home
+  constructor(owner: AnchorOwner) {
+    this.#owner = owner
   }
 
   add(origin: OriginId, context: Context): Anchor {
-    let parent = this.#near(origin)
+    let parent = this.#nearestAnchor(origin)
     let changes = parent.context.changesTo(context)
     if (changes.length > context.size) [parent, changes] = [noAnchor, noAnchor.context.changesTo(context)]
     const anchor: Anchor = { id: ++this.#lastId, context }
@@ -61,35 +66,35 @@ export class Anchors {
     return anchor
   }
 
-  /** These dots as a context that shares its structure with the nearest anchor. */
+  /** Converts dots to a context that shares structure with the nearest anchor. */
   contextOf(origin: OriginId, dots: readonly Dot[]): Context {
-    const { context: base } = this.#near(origin)
-    const listed = new Map<number, number>()
+    const { context: base } = this.#nearestAnchor(origin)
+    const seqs = new Map<number, number>()
     for (const { origin: other, seq } of dots) {
-      const number = this.#home.origins.numberOf(other)
-      if (other !== origin) listed.set(number, Math.max(seq, listed.get(number) ?? 0))
+      const number = this.#owner.origins.numberOf(other)
+      if (other !== origin) seqs.set(number, Math.max(seq, seqs.get(number) ?? 0))
     }
-    const changes: NumberedDot[] = [...listed].filter(([number, seq]) => base.get(number) !== seq)
-    for (const [number] of base) if (!listed.has(number)) changes.push([number, 0])
+    const changes: NumberedDot[] = [...seqs].filter(([number, seq]) => base.get(number) !== seq)
+    for (const [number] of base) if (!seqs.has(number)) changes.push([number, 0])
     return base.changedBy(changes)
   }
 
-  #near(origin: OriginId): Anchor {
-    return this.#ofNode.get(nodeOf(origin)) ?? this.#newest
+  #nearestAnchor(origin: OriginId): Anchor {
+    return this.#newestByNode.get(nodeOf(origin)) ?? this.#newest
   }
 
   used(origin: OriginId, anchor: Anchor): void {
     if (anchor.id > this.#newest.id) this.#newest = anchor
-    if (anchor.id > (this.#ofNode.get(nodeOf(origin))?.id ?? 0)) this.#ofNode.set(nodeOf(origin), anchor)
+    if (anchor.id > (this.#newestByNode.get(nodeOf(origin))?.id ?? 0)) this.#newestByNode.set(nodeOf(origin), anchor)
   }
 
   at(id: number): Anchor {
     const anchor = this.#byId.get(id)
-    intact(anchor !== undefined, 'a context begins where nothing is')
+    assertIntact(anchor !== undefined, 'a context begins where nothing is')
     return anchor
   }
 
-  /** When the replica opens: rows come in order of their ids, so parents come first. */
+  /** Loads an anchor row when the replica opens. Rows arrive in id order, so parents come first. */
   load(id: number, bytes: Uint8Array): void {
     const reader = new Reader(bytes)
     const parent = reader.uint()
@@ -114,7 +119,7 @@ export class Anchors {
     this.#unwritten = []
   }
 
-  /** Drops anchors that neither an origin nor another anchor builds on. */
+  /** Deletes anchors that no origin and no live anchor refers to. */
   sweep(inUse: Iterable<Anchor>, sink: RowSink): void {
     const needed = new Set<number>([0])
     for (const { id } of inUse) needed.add(id)
@@ -131,21 +136,21 @@ export class Anchors {
     }
     // The origin that used a dropped anchor may have moved to another since.
     this.#unwritten = this.#unwritten.filter(({ id }) => this.#byId.has(id))
-    for (const [node, { id }] of this.#ofNode) if (!this.#byId.has(id)) this.#ofNode.delete(node)
+    for (const [node, { id }] of this.#newestByNode) if (!this.#byId.has(id)) this.#newestByNode.delete(node)
     for (const anchor of this.#byId.values()) if (needed.has(anchor.id)) this.#newest = anchor
   }
 
   #key(id: number): Uint8Array {
-    return keys.start(table.context).short(this.#home.number).ordered(id).bytes
+    return keys.start(table.context).short(this.#owner.number).ordered(id).bytes
   }
 }
 
-/** The deltas of other origins that an origin had seen when it wrote its last delta. */
+/** The causal context of an origin: the deltas of other origins that it had seen when it wrote its last delta. */
 export class OriginContext implements Seen {
   anchor: Anchor = noAnchor
   readonly grown: Vector = new Map()
   /** The number of origins in `grown` that the anchor does not contain. */
-  #met = 0
+  #newOrigins = 0
   readonly #origin: OriginId
   readonly #anchors: Anchors
   readonly #origins: Names<OriginId>
@@ -160,56 +165,65 @@ export class OriginContext implements Seen {
     return this.grown.get(origin) ?? (this.anchored(origin) || undefined)
   }
 
-  /** The last sequence of an origin in the anchor, or 0. The first delta named the same one, until there is a new anchor. */
+  /**
+   * Returns the anchor's sequence number for an origin, or 0. Until a new anchor is made, this equals what the first
+   * delta listed.
+   */
   anchored(origin: OriginId): number {
     const number = this.anchor === noAnchor ? undefined : this.#origins.find(origin)
     return number === undefined ? 0 : this.anchor.context.get(number)
   }
 
-  /** The part of `heads` that this origin had not seen: each origin with its first unseen sequence. */
+  /**
+   * Returns the part of `heads` that this origin had not seen, as each origin with its first unseen sequence number.
+   */
   lacks(heads: Iterable<readonly [OriginId, number]>): [origin: OriginId, from: number][] {
-    const lacking: [OriginId, number][] = []
+    const missing: [OriginId, number][] = []
     for (const [origin, seq] of heads) {
       const from = (this.get(origin) ?? 0) + 1
-      if (from <= seq && origin !== this.#origin) lacking.push([origin, from])
+      if (from <= seq && origin !== this.#origin) missing.push([origin, from])
     }
-    return lacking
+    return missing
   }
 
-  /** The origins in which `all` differs from the anchor. They include everything that this context lacks of `all`. */
+  /**
+   * Returns the origins in which `all` differs from the anchor. They cover everything in `all` that this context is
+   * missing.
+   */
   differing(all: Context): [origin: OriginId, seq: number][] {
     return this.anchor.context.changesTo(all).map(([number, seq]) => [this.#origins.nameOf(number), seq])
   }
 
   add(dots: readonly Dot[], isFirst: boolean): void {
-    if (isFirst && dots.length >= anchorFrom) return this.become(this.#anchors.contextOf(this.#origin, dots))
+    if (isFirst && dots.length >= minAnchorOrigins) return this.become(this.#anchors.contextOf(this.#origin, dots))
     for (const { origin, seq } of dots) {
       const before = this.get(origin) ?? 0
       if (origin === this.#origin || seq <= before) continue
-      if (before === 0) this.#met++
+      if (before === 0) this.#newOrigins++
       this.grown.set(origin, seq)
     }
     // Count only new origins. Known ones advance all the time, and would cause an anchor at every delta.
-    if (this.#met >= anchorAgain) this.become(this.whole())
+    if (this.#newOrigins >= reanchorThreshold) this.become(this.whole())
   }
 
-  /** Raises every sequence to at least that of `context`. */
+  /** Raises every sequence number to at least that in `context`. */
   raise(context: Context): void {
-    const whole = this.whole()
-    if (whole.size === 0) return this.become(context)
-    this.become(whole.changedBy(whole.changesTo(context).filter(([number, seq]) => seq > whole.get(number))))
+    const current = this.whole()
+    if (current.size === 0) return this.become(context)
+    this.become(current.changedBy(current.changesTo(context).filter(([number, seq]) => seq > current.get(number))))
   }
 
   become(context: Context): void {
     const own = this.#origins.numberOf(this.#origin)
-    const wanted = context.get(own) === 0 ? context : context.changedBy([[own, 0]])
+    const target = context.get(own) === 0 ? context : context.changedBy([[own, 0]])
     this.grown.clear()
-    this.#met = 0
-    // Without an anchor, every origin would be a change. Over many such contexts that grows with the square of their number.
-    const isFar = this.anchor === noAnchor && wanted.size >= anchorFrom
-    const changes = isFar ? [] : this.anchor.context.changesTo(wanted)
-    if (isFar || changes.length >= anchorFrom || changes.some(([, seq]) => seq === 0)) {
-      this.anchor = wanted.size === 0 ? noAnchor : this.#anchors.add(this.#origin, wanted)
+    this.#newOrigins = 0
+    // Without an anchor, every origin would count as a change, and storage across many such contexts would grow
+    // quadratically.
+    const needsAnchor = this.anchor === noAnchor && target.size >= minAnchorOrigins
+    const changes = needsAnchor ? [] : this.anchor.context.changesTo(target)
+    if (needsAnchor || changes.length >= minAnchorOrigins || changes.some(([, seq]) => seq === 0)) {
+      this.anchor = target.size === 0 ? noAnchor : this.#anchors.add(this.#origin, target)
       return
     }
     for (const [number, seq] of changes) this.grown.set(this.#origins.nameOf(number), seq)
@@ -241,7 +255,7 @@ export class OriginContext implements Seen {
     }
     for (; left > 0; left -= 2) {
       const number = reader.uint()
-      if (this.anchor.context.get(number) === 0) this.#met++
+      if (this.anchor.context.get(number) === 0) this.#newOrigins++
       this.grown.set(this.#origins.nameOf(number), reader.uint())
     }
   }

@@ -1,15 +1,18 @@
-/** The replicated record of the arbiter of exclusive work: its id. Nodes whose arbiter has another one must not use it. */
-import { listIn } from '../base/value.ts'
+/**
+ * The replicated record of which arbiter a space uses for exclusive work. A node whose arbiter has a different id must
+ * not use it.
+ */
+import { asList } from '../base/value.ts'
 import { rootPath } from '../crdt/merge-cell.ts'
 import type { CrdtType } from '../crdt/type.ts'
-import { valueIn } from '../base/msgpack.ts'
+import { tryDecodeValue } from '../base/msgpack.ts'
 import type { Committed, Replica } from './replica.ts'
 import type { Space } from './space.ts'
 
 export interface ArbiterId {
-  /** Random. The storage has it too. */
+  /** Random. Also stored in the arbiter's own storage. */
   readonly id: string
-  /** Claims have higher numbers. So claims of a former arbiter are never taken for claims of this one. */
+  /** This arbiter's locks have higher numbers, so locks from a former arbiter are never mistaken for its own. */
   readonly from: number
 }
 
@@ -30,19 +33,22 @@ const arbiterType: CrdtType<readonly ArbiterId[]> = {
   },
   read: (cells) => ({
     value: cells.get(rootPath).flatMap(({ value }) => {
-      const [id, from] = listIn(valueIn(value))
+      const [id, from] = asList(tryDecodeValue(value))
       return typeof id === 'string' && typeof from === 'number' ? [{ id, from }] : []
     }),
     concurrent: [],
   }),
 }
 
-/** Empty if no exclusive work was done in the space. More than one if two parts of a fleet used different arbiters. */
+/**
+ * Returns the arbiters recorded for a space: none if it has seen no exclusive work, and several if parts of the fleet
+ * used different arbiters.
+ */
 export function arbitersOf(replica: Replica, space: Space): readonly ArbiterId[] {
   return arbiterType.read(replica.read(space).entry(arbiterKey).cells(arbiterType.id)).value
 }
 
-export function noteArbiter(
+export function recordArbiter(
   replica: Replica,
   space: Space,
   { id, from }: ArbiterId,

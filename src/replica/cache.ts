@@ -1,20 +1,20 @@
 /**
- * The bounded cache of entries over all spaces of a replica. State lives on disk, so memory does not grow with the number of
- * entries.
+ * A bounded entry cache shared by all spaces of a replica. State lives on disk, so memory does not grow with the number
+ * of entries.
  *
- * It has two rings, after S3-FIFO (Yang et al., 2023). An entry starts in the small ring. It moves to the large one if it is
- * used again, is large or is not on disk yet, and otherwise leaves the cache. So a scan or a run of random reads neither
- * empties the cache nor ages into V8's old generation. The large ring gives second chances: an entry that was used since the
- * hand last passed stays for another round.
+ * The cache has two rings, after S3-FIFO (Yang et al., 2023). An entry starts in the small ring. It is promoted to the
+ * main ring if it is used again, is large, or is not yet on disk; otherwise it is evicted. A scan or a run of random
+ * reads therefore neither flushes the cache nor ages into V8's old generation. The main ring uses second-chance (CLOCK)
+ * eviction: an entry used since the hand last passed stays for another round.
  *
- * The cache evicts only when `trim` is called, between operations, so it never removes an entry in use.
+ * Eviction happens only in `trim`, which is called between operations, so an entry in use is never removed.
  */
 import type { StoredEntry } from './entry.ts'
 
-/** The small ring's part of the cache. A guess; the paper uses a tenth. */
-const freshPart = 1 / 16
-/** The part that remains after the large ring was trimmed. A guess. */
-const trimmedPart = 0.75
+/** The small ring's share of the cache. Untuned; the paper uses a tenth. */
+const smallRingFraction = 1 / 16
+/** Fraction of the limit down to which the main ring is trimmed. Untuned. */
+const trimTargetFraction = 0.75
 
 class Ring {
   /** The next entry to be examined, right after the newest. */
@@ -46,7 +46,8 @@ class Ring {
       if (this.hand === entry) this.hand = entry.next
     }
     this.weight -= entry.weighed
-    // Unlink the entry. Otherwise V8 would move its younger neighbour to the old generation too, and then the neighbour of that entry.
+    // Unlink the entry. Otherwise V8 would also promote its younger neighbour to the old generation, then that entry's
+    // neighbour, and so on.
     entry.next = entry
     entry.previous = entry
   }
@@ -54,73 +55,77 @@ class Ring {
 
 export class EntryCache {
   readonly #limitBytes: number
-  readonly #fresh = new Ring()
-  readonly #kept = new Ring()
+  readonly #small = new Ring()
+  readonly #main = new Ring()
   #futileBatch = -1
   #futileWeight = 0
-  /** The last batch that is on disk. Entries with changes in a later batch stay. */
+  /** The last batch on disk. Entries with changes in a later batch cannot be evicted. */
   storedBatch = 0
 
   constructor(limitBytes: number) {
     this.#limitBytes = limitBytes
   }
 
-  /** An oversized entry counts as no more than the cache can hold: it must stay to be read. */
+  /**
+   * Caps the weight of an oversized entry at what the cache can hold, because the entry must stay resident to be read.
+   */
   #weightOf({ weight }: StoredEntry): number {
-    return Math.min(weight, this.#limitBytes * trimmedPart)
+    return Math.min(weight, this.#limitBytes * trimTargetFraction)
   }
 
   add(entry: StoredEntry): void {
     entry.weighed = this.#weightOf(entry)
-    this.#fresh.add(entry)
+    this.#small.add(entry)
   }
 
   weigh(entry: StoredEntry): void {
     const weight = this.#weightOf(entry)
-    const ring = entry.kept ? this.#kept : this.#fresh
+    const ring = entry.kept ? this.#main : this.#small
     ring.weight += weight - entry.weighed
     entry.weighed = weight
   }
 
   remove(entry: StoredEntry): void {
-    const ring = entry.kept ? this.#kept : this.#fresh
+    const ring = entry.kept ? this.#main : this.#small
     ring.remove(entry)
   }
 
   trim(): void {
-    const fresh = this.#fresh
-    const freshBytes = this.#limitBytes * freshPart
-    while (fresh.weight > freshBytes && fresh.hand !== undefined) {
-      const entry = fresh.hand
-      fresh.remove(entry)
-      // Keep large entries at first: they would push each other out before their next use, and cost much to rebuild.
-      const isLarge = entry.weighed > freshBytes * freshPart
+    const small = this.#small
+    const smallBytes = this.#limitBytes * smallRingFraction
+    while (small.weight > smallBytes && small.hand !== undefined) {
+      const entry = small.hand
+      small.remove(entry)
+      // Promote large entries at once: they would evict each other before their next use, and are expensive to rebuild.
+      const isLarge = entry.weighed > smallBytes * smallRingFraction
       if (!entry.used && !isLarge && entry.dirtyIn <= this.storedBatch) entry.forget()
       else {
         entry.used = isLarge
         entry.kept = true
-        this.#kept.add(entry)
+        this.#main.add(entry)
       }
     }
-    const kept = this.#kept
-    if (kept.weight <= this.#limitBytes) return
-    // In the last round every entry waited for the disk. Do not start another for each write.
-    if (this.#futileBatch === this.storedBatch && kept.weight < this.#futileWeight) return
-    const target = this.#limitBytes * trimmedPart
-    // Two rounds: the first may only take second chances away.
-    for (let left = 2 * kept.size; left > 0 && kept.weight > target; left--) {
-      const entry = kept.hand as StoredEntry
+    const main = this.#main
+    if (main.weight <= this.#limitBytes) return
+    // The last pass could not evict enough because entries were waiting for the disk. Avoid repeating it on every
+    // write.
+    if (this.#futileBatch === this.storedBatch && main.weight < this.#futileWeight) return
+    const target = this.#limitBytes * trimTargetFraction
+    // Allow two rounds, because the first may only clear `used` flags.
+    for (let left = 2 * main.size; left > 0 && main.weight > target; left--) {
+      const entry = main.hand as StoredEntry
       if (entry.used || entry.dirtyIn > this.storedBatch) {
-        // The cells must stay until they are on disk. The types' memos need not, and may take a thousand times as much memory.
+        // The cells must stay until they are on disk. The types' memos can be freed, and may take a thousand times as
+        // much memory.
         if (!entry.used) entry.release()
         entry.used = false
-        kept.hand = entry.next
+        main.hand = entry.next
       } else {
-        kept.remove(entry)
+        main.remove(entry)
         entry.forget()
       }
     }
     this.#futileBatch = this.storedBatch
-    this.#futileWeight = kept.weight > target ? 1.5 * kept.weight : 0
+    this.#futileWeight = main.weight > target ? 1.5 * main.weight : 0
   }
 }

@@ -1,37 +1,37 @@
-/** The deltas that a peer lacks, in the order in which they were applied here. They can be cut anywhere. */
+/** The deltas that a peer is missing, in local apply order. The sequence can be truncated at any point. */
 import type { OriginId, ReadonlyVector } from '../crdt/dot.ts'
 import type { Run } from '../wire/frame.ts'
-import { insert } from '../base/search.ts'
+import { insertSorted } from '../base/search.ts'
 import type { OriginLog } from './log.ts'
 import type { Space } from './space.ts'
 
-interface Missing {
+interface MissingDeltas {
   readonly runs: readonly Run[]
   readonly sizeBytes: number
   readonly more: boolean
-  /** The log no longer holds some of the deltas, so only a sync by the tree can help. There are no runs then. */
+  /** Some of the deltas have been pruned from the log, so only a Merkle tree sync can help. `runs` is then empty. */
   readonly below: boolean
 }
 
-/** The next delta of a log that is not in a run yet. */
-interface Source {
+/** A cursor at the next delta of a log that has not been added to a run. */
+interface LogCursor {
   readonly log: OriginLog
   seq: number
   place: number
 }
 
-export function missing(space: Space, theirs: ReadonlyVector, maxBytes: number): Missing {
-  /** Sorted so that the next delta's source is the last. */
-  const sources: Source[] = []
+export function missingDeltas(space: Space, theirs: ReadonlyVector, maxBytes: number): MissingDeltas {
+  /** Sorted in descending order, so that the source of the next delta is last. */
+  const sources: LogCursor[] = []
   for (const log of space.logs.values()) {
-    const known = theirs.get(log.origin) ?? 0
-    if (log.seq <= known) continue
-    if (known + 1 >= (space.history.keptFrom.get(log.origin) ?? Infinity)) continue
-    const place = log.placeOf(known + 1)
+    const peerSeq = theirs.get(log.origin) ?? 0
+    if (log.seq <= peerSeq) continue
+    if (peerSeq + 1 >= (space.history.keptFrom.get(log.origin) ?? Infinity)) continue
+    const place = log.placeOf(peerSeq + 1)
     if (place === undefined) return { runs: [], sizeBytes: 0, more: false, below: true }
-    sources.push({ log, seq: known + 1, place })
+    sources.push({ log, seq: peerSeq + 1, place })
   }
-  sources.sort((one, other) => other.place - one.place)
+  sources.sort((a, b) => b.place - a.place)
   const runs: { origin: OriginId; seq: number; bodies: Uint8Array[] }[] = []
   let sizeBytes = 0
   for (let source = sources.pop(); source !== undefined; source = sources.pop()) {
@@ -47,7 +47,7 @@ export function missing(space: Space, theirs: ReadonlyVector, maxBytes: number):
     }
     if (next !== undefined) {
       source.place = next.place
-      insert(sources, source, ({ place }) => -place)
+      insertSorted(sources, source, ({ place }) => -place)
     }
     if (sizeBytes >= maxBytes) return { runs, sizeBytes, more: sources.length > 0, below: false }
   }

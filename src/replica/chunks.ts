@@ -1,7 +1,7 @@
 /**
- * The cells of a large entry. Beyond `limits.chunkBytes` the entry's row is a directory, and the cells are in chunks of about
- * that size, in the order of their names. So a write to a large set rewrites one chunk and the directory, which grows with the
- * entry (some 100 KB at 400,000 elements). A chunk is read when one of its cells is needed.
+ * Stores the cells of a large entry. Beyond `limits.chunkBytes`, the entry's row becomes a directory, and the cells are
+ * split, in name order, into chunks of about that size. A write to a large set therefore rewrites one chunk and the
+ * directory, which grows with the entry (about 100 KB at 400,000 elements). Chunks are loaded on demand.
  */
 import { assert } from '../base/assert.ts'
 import { binaryString, fromBinaryString } from '../base/bytes.ts'
@@ -11,15 +11,15 @@ import type { RowSink } from '../base/rows.ts'
 import { firstIndex } from '../base/search.ts'
 import type { Siblings, TypeId } from '../crdt/merge-cell.ts'
 import { Latest } from '../crdt/latest.ts'
-import { intact } from './damage.ts'
-import type { EntryHome } from './entry.ts'
+import { assertIntact } from './damage.ts'
+import type { EntryOwner } from './entry.ts'
 import { CellPage, type StoredSibling } from './page.ts'
 import { KeyWriter, table } from './row-keys.ts'
 
 class Chunk extends CellPage {
   /** 0 for a chunk that has no row yet. */
   id: number
-  /** The chunk holds the cells from this one on, up to the next chunk's first. */
+  /** Inclusive lower bound of the chunk's cell names. The range ends at the next chunk's `first`. */
   first: string
   count: number
   isRead: boolean
@@ -46,47 +46,47 @@ class Chunk extends CellPage {
   }
 }
 
-/** Memory of a chunk beside its bytes, including what is known of its siblings. A guess. */
+/** Memory overhead per chunk, including cached sibling metadata. Untuned. */
 const chunkWeight = 600
-/** An entry with at most this many chunks is read at once, in some milliseconds. A guess. */
+/** An entry with at most this many chunks is read in one step, which takes a few milliseconds. Untuned. */
 const maxQuickChunks = 50
 
 const keys = new KeyWriter()
 
 export class Chunks {
-  readonly #home: EntryHome
+  readonly #owner: EntryOwner
   readonly #key: string
-  readonly #grew: () => void
+  readonly #onGrow: () => void
   readonly #list: Chunk[] = []
   #nextId = 1
   #types: readonly TypeId[] = []
   #typeCells: number[] = []
-  #heldBytes = 0
-  /** `bring` has loaded every chunk once. */
-  #isBrought = false
+  #loadedBytes = 0
+  /** Whether `bring` has loaded every chunk once. */
+  #isPreloaded = false
 
-  /** `grew` is called when more of the entry was read. */
-  private constructor(home: EntryHome, key: string, grew: () => void) {
-    this.#home = home
+  /** `onGrow` is called whenever more of the entry has been loaded. */
+  private constructor(owner: EntryOwner, key: string, onGrow: () => void) {
+    this.#owner = owner
     this.#key = key
-    this.#grew = grew
+    this.#onGrow = onGrow
   }
 
   /** Splits an entry that outgrew its row when the cell `written` was written. */
-  static of(home: EntryHome, key: string, grew: () => void, page: CellPage, written: string): Chunks {
-    const chunks = new Chunks(home, key, grew)
+  static of(owner: EntryOwner, key: string, onGrow: () => void, page: CellPage, written: string): Chunks {
+    const chunks = new Chunks(owner, key, onGrow)
     const names = page.names()
     const chunk = new Chunk(0, '', names.length)
     chunk.hold(page.bytes)
     chunks.#list.push(chunk)
-    chunks.#heldBytes = chunk.sizeBytes
+    chunks.#loadedBytes = chunk.sizeBytes
     for (const name of names) chunks.#countType(name.charCodeAt(0), 1)
-    chunks.#cut(0, written)
+    chunks.#split(0, written)
     return chunks
   }
 
-  static read(home: EntryHome, key: string, grew: () => void, bytes: Uint8Array): Chunks {
-    const chunks = new Chunks(home, key, grew)
+  static read(owner: EntryOwner, key: string, onGrow: () => void, bytes: Uint8Array): Chunks {
+    const chunks = new Chunks(owner, key, onGrow)
     const reader = new Reader(bytes, 1)
     chunks.#nextId = reader.uint()
     const types: TypeId[] = []
@@ -103,12 +103,12 @@ export class Chunks {
     return chunks
   }
 
-  /** A copy of the present cells, for an entry that nobody writes to. */
-  copy(home: EntryHome): Chunks {
-    const copy = new Chunks(home, this.#key, () => undefined)
+  /** Returns a copy of the current cells, for a read-only entry. */
+  copy(owner: EntryOwner): Chunks {
+    const copy = new Chunks(owner, this.#key, () => undefined)
     copy.#types = this.#types
     copy.#typeCells = [...this.#typeCells]
-    copy.#heldBytes = this.#heldBytes
+    copy.#loadedBytes = this.#loadedBytes
     for (const chunk of this.#list) copy.#list.push(chunk.copy())
     return copy
   }
@@ -122,11 +122,11 @@ export class Chunks {
   }
 
   get weight(): number {
-    return chunkWeight * this.#list.length + this.#heldBytes
+    return chunkWeight * this.#list.length + this.#loadedBytes
   }
 
   get heldBytes(): number {
-    return this.#heldBytes
+    return this.#loadedBytes
   }
 
   get isLarge(): boolean {
@@ -134,48 +134,48 @@ export class Chunks {
   }
 
   get isAtHand(): boolean {
-    return this.#isBrought || !this.isLarge
+    return this.#isPreloaded || !this.isLarge
   }
 
-  /** Loads chunks until `hasTime` returns false, at least one each time. Returns true once all have been loaded. */
+  /** Loads chunks until `hasTime` returns false, at least one per call. Returns true once all have been loaded. */
   bring(hasTime: () => boolean): boolean {
     for (const chunk of this.#list) {
       if (chunk.latest !== undefined) continue
       this.#latestOf(chunk)
       if (!hasTime()) return false
     }
-    this.#isBrought = true
+    this.#isPreloaded = true
     return true
   }
 
-  /** Loads a cell, so that changing it will read nothing. */
+  /** Loads a cell's chunk, so that changing the cell needs no disk read. */
   touch(name: string): void {
     this.#load(this.#list[this.#find(name)] as Chunk)
   }
 
   cell(name: string): readonly StoredSibling[] {
-    return this.#load(this.#list[this.#find(name)] as Chunk).cell(name, this.#home)
+    return this.#load(this.#list[this.#find(name)] as Chunk).cell(name, this.#owner)
   }
 
   *from(name: string): Generator<readonly StoredSibling[], void, void> {
     for (const chunk of this.#list.slice(this.#find(name))) {
       if (name !== '' && chunk.first.charCodeAt(0) > name.charCodeAt(0)) return
-      yield* this.#load(chunk).from(name, this.#home)
+      yield* this.#load(chunk).from(name, this.#owner)
     }
   }
 
   last(type: TypeId, count: number): readonly (readonly StoredSibling[])[] {
-    const found: (readonly StoredSibling[])[][] = []
+    const pages: (readonly StoredSibling[])[][] = []
     let left = count
     for (let at = this.#list.length - 1; at >= 0 && left > 0; at--) {
       const chunk = this.#list[at] as Chunk
       if (chunk.first.charCodeAt(0) > type) continue
-      const cells = this.#load(chunk).from(String.fromCharCode(type), this.#home)
-      found.push(cells)
+      const cells = this.#load(chunk).from(String.fromCharCode(type), this.#owner)
+      pages.push(cells)
       left -= cells.length
       if (chunk.first.charCodeAt(0) < type) break
     }
-    return found.reverse().flat()
+    return pages.reverse().flat()
   }
 
   latest(type: TypeId): Latest {
@@ -188,24 +188,24 @@ export class Chunks {
 
   #latestOf(chunk: Chunk): readonly (readonly [type: TypeId, latest: Latest])[] {
     if (chunk.latest !== undefined) return chunk.latest
-    const found: [TypeId, Latest][] = []
+    const latestByType: [TypeId, Latest][] = []
     let last: [TypeId, Latest] | undefined
-    for (const siblings of this.#load(chunk).from('', this.#home)) {
+    for (const siblings of this.#load(chunk).from('', this.#owner)) {
       const { name } = siblings[0] as StoredSibling
       const type = name.charCodeAt(0)
-      if (last?.[0] !== type) found.push((last = [type, new Latest()]))
+      if (last?.[0] !== type) latestByType.push((last = [type, new Latest()]))
       last[1].addCell(name, siblings)
     }
-    return (chunk.latest = found)
+    return (chunk.latest = latestByType)
   }
 
   set(name: string, siblings: Siblings): void {
     const at = this.#find(name)
     const chunk = this.#load(this.#list[at] as Chunk)
     const by = (siblings.length > 0 ? 1 : 0) - (chunk.has(name) ? 1 : 0)
-    this.#heldBytes -= chunk.sizeBytes
-    chunk.setCell(name, siblings, this.#home)
-    this.#heldBytes += chunk.sizeBytes
+    this.#loadedBytes -= chunk.sizeBytes
+    chunk.setCell(name, siblings, this.#owner)
+    this.#loadedBytes += chunk.sizeBytes
     chunk.isDirty = true
     chunk.latest = undefined
     if (by !== 0) {
@@ -213,7 +213,7 @@ export class Chunks {
       chunk.count += by
       this.#countType(name.charCodeAt(0), by)
     }
-    if (chunk.sizeBytes > limits.chunkBytes) this.#cut(at, name)
+    if (chunk.sizeBytes > limits.chunkBytes) this.#split(at, name)
   }
 
   #countType(type: TypeId, by: number): void {
@@ -237,18 +237,18 @@ export class Chunks {
 
   #load(chunk: Chunk): Chunk {
     if (chunk.isRead) return chunk
-    const bytes = this.#home.rows.get(this.#rowKey(chunk.id))
-    intact(bytes !== undefined, 'a chunk in a directory has no row')
+    const bytes = this.#owner.rows.get(this.#rowKey(chunk.id))
+    assertIntact(bytes !== undefined, 'a chunk in a directory has no row')
     chunk.hold(bytes)
-    intact(chunk.names().length === chunk.count, 'a chunk does not hold what its directory counts')
+    assertIntact(chunk.names().length === chunk.count, 'a chunk does not hold what its directory counts')
     chunk.isRead = true
-    this.#heldBytes += chunk.sizeBytes
-    this.#grew()
+    this.#loadedBytes += chunk.sizeBytes
+    this.#onGrow()
     return chunk
   }
 
   /** Splits a chunk that a write made too large, unless it holds only one cell. */
-  #cut(at: number, written: string): void {
+  #split(at: number, written: string): void {
     const chunk = this.#list[at] as Chunk
     const first = chunk.middle(written)
     if (first === undefined) return
@@ -261,7 +261,7 @@ export class Chunks {
 
   #rowKey(id: number): Uint8Array {
     const length = new TextEncoder().encode(this.#key).length
-    return keys.start(table.chunk).short(this.#home.number).ordered(length).text(this.#key).ordered(id).bytes
+    return keys.start(table.chunk).short(this.#owner.number).ordered(length).text(this.#key).ordered(id).bytes
   }
 
   /** Writes the rows that changed since the last flush. If only one page is left, returns it and deletes all chunks. */
@@ -282,7 +282,7 @@ export class Chunks {
     return undefined
   }
 
-  /** Joins chunks that shrank below a quarter of their size with a neighbour that has room. */
+  /** Merges each chunk that shrank below a quarter of the chunk size with a neighbour, if the result fits. */
   #merge(sink: RowSink): void {
     const list = this.#list
     for (let at = 0; at < list.length && list.length > 1; at++) {
@@ -302,7 +302,7 @@ export class Chunks {
       into.hasShrunk = true
       this.#drop(from, sink)
       list.splice(later, 1)
-      // The joined chunk may still be small, so look at it again.
+      // The merged chunk may still be small, so check it again.
       at = later - 2
     }
   }

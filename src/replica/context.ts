@@ -1,19 +1,19 @@
 /**
- * Everything that an origin had seen of the others. A space gets a new origin each time a node opens and writes, and each has
- * usually seen all earlier ones. Stored in full, the contexts would grow with the square of their number. So a context shares
- * its structure with the context that it came from: it is a tree of small arrays over the local numbers of origins, and a change
- * copies only the path to it.
+ * A causal context: everything an origin had seen of the others. A space gains an origin each time a node opens and
+ * writes, and each origin has usually seen all earlier ones, so storing contexts in full would take quadratic space. A
+ * context is therefore a persistent radix tree over the local numbers of origins. It shares structure with the context
+ * it was derived from, and an update copies only the path to the change.
  */
 
 const width = 32
 const bits = 5
 
-/** The lowest level holds sequences, with 0 for unseen origins. The levels above hold nodes. */
+/** Leaves hold sequence numbers, with 0 for unseen origins. The levels above hold child nodes. */
 type Leaf = readonly number[]
 type Branch = readonly (Tree | undefined)[]
 type Tree = Leaf | Branch
 
-/** The local number of an origin, and a sequence; 0 removes the origin. */
+/** The local number of an origin, and a sequence number. In a list of changes, 0 removes the origin. */
 export type NumberedDot = readonly [number: number, seq: number]
 
 const noLeaf: Leaf = Array.from({ length: width }, () => 0)
@@ -46,27 +46,27 @@ export class Context implements Iterable<NumberedDot> {
     let root = this.#root
     let height = this.#height
     let size = this.size
-    /** Nodes that these changes have copied already. They may be changed in place. */
-    const own = new Set<Tree>()
-    const mine = <T extends Tree>(tree: T): T => {
-      if (own.has(tree)) return tree
+    /** Nodes already copied by this call, which may be mutated in place. */
+    const copied = new Set<Tree>()
+    const mutable = <T extends Tree>(tree: T): T => {
+      if (copied.has(tree)) return tree
       const copy = tree.slice() as Tree as T
-      own.add(copy)
+      copied.add(copy)
       return copy
     }
     for (const [number, seq] of changes) {
       for (; number >= width ** (height + 1); height++) {
         const above = [...noBranch]
         above[0] = root
-        own.add(above)
+        copied.add(above)
         root = above
       }
-      root = mine(root)
+      root = mutable(root)
       let tree: Tree = root
       for (let shift = bits * height; shift > 0; shift -= bits) {
         const branch = tree as (Tree | undefined)[]
         const at = (number >>> shift) % width
-        tree = branch[at] = mine(branch[at] ?? (shift === bits ? noLeaf : noBranch))
+        tree = branch[at] = mutable(branch[at] ?? (shift === bits ? noLeaf : noBranch))
       }
       const leaf = tree as number[]
       const before = leaf[number % width] as number
@@ -78,18 +78,21 @@ export class Context implements Iterable<NumberedDot> {
   }
 
   *[Symbol.iterator](): Generator<NumberedDot> {
-    yield* seqsIn(this.#root, this.#height, 0)
+    yield* iterateSeqs(this.#root, this.#height, 0)
   }
 
-  /** The changes that turn this context into `other`. The cost grows with the part that they do not share. */
+  /**
+   * Returns the changes that turn this context into `other`. The cost is proportional to the structure they do not
+   * share.
+   */
   changesTo(other: Context): NumberedDot[] {
     const changes: NumberedDot[] = []
     const height = Math.max(this.#height, other.#height)
-    differences(this.#under(height), other.#under(height), height, 0, changes)
+    diffTrees(this.#rootAtHeight(height), other.#rootAtHeight(height), height, 0, changes)
     return changes
   }
 
-  #under(height: number): Tree {
+  #rootAtHeight(height: number): Tree {
     let root = this.#root
     for (let at = this.#height; at < height; at++) {
       const above = [...noBranch]
@@ -100,16 +103,16 @@ export class Context implements Iterable<NumberedDot> {
   }
 }
 
-function* seqsIn(tree: Tree | undefined, height: number, base: number): Generator<NumberedDot> {
+function* iterateSeqs(tree: Tree | undefined, height: number, base: number): Generator<NumberedDot> {
   if (tree === undefined) return
   for (let at = 0; at < width; at++) {
     const number = base * width + at
-    if (height > 0) yield* seqsIn((tree as Branch)[at], height - 1, number)
+    if (height > 0) yield* iterateSeqs((tree as Branch)[at], height - 1, number)
     else if (tree[at] !== 0) yield [number, tree[at] as number]
   }
 }
 
-function differences(
+function diffTrees(
   from: Tree | undefined,
   to: Tree | undefined,
   height: number,
@@ -120,7 +123,7 @@ function differences(
   for (let at = 0; at < width; at++) {
     const number = base * width + at
     if (height > 0) {
-      differences((from as Branch | undefined)?.[at], (to as Branch | undefined)?.[at], height - 1, number, into)
+      diffTrees((from as Branch | undefined)?.[at], (to as Branch | undefined)?.[at], height - 1, number, into)
       continue
     }
     const before = (from as Leaf | undefined)?.[at] ?? 0

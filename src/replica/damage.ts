@@ -1,6 +1,9 @@
-/** Throws if rows contradict each other. Each passed its checksum, so one is missing or from another time. */
+/**
+ * Throws `store_damaged` if rows are mutually inconsistent. Each row passed its checksum, so one must be missing or
+ * from a different point in time.
+ */
 import { SkeinError } from '../base/errors.ts'
 
-export function intact(condition: boolean, what: string): asserts condition {
-  if (!condition) throw new SkeinError('store_damaged', `rows on the disk contradict one another: ${what}`)
+export function assertIntact(condition: boolean, detail: string): asserts condition {
+  if (!condition) throw new SkeinError('store_damaged', `rows on the disk contradict one another: ${detail}`)
 }

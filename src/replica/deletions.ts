@@ -1,13 +1,14 @@
 /**
- * What a replica keeps of deleted spaces. The row of a deleted space stays as its tombstone. Its other rows are removed, but not while
- * they may hold writes that the deleter had not seen: those are rescued first (node/machine/rescue.ts).
+ * Tracks the deleted spaces of a replica. The row of a deleted space remains as its tombstone. Its other rows are
+ * removed, but not while they may hold writes that the deleting node had not seen: those are rescued first
+ * (node/machine/rescue.ts).
  */
-import { Reader, encodeValue, valueIn, type Writer } from '../base/msgpack.ts'
-import { listIn } from '../base/value.ts'
+import { Reader, encodeValue, tryDecodeValue, type Writer } from '../base/msgpack.ts'
+import { asList } from '../base/value.ts'
 import type { OriginId, ReadonlyVector } from '../crdt/dot.ts'
 import type { SpaceId } from '../wire/frame.ts'
 import { spaceIdOf } from '../wire/names.ts'
-import type { SpaceFacts } from './space-base.ts'
+import type { SpaceIdentity } from './space-base.ts'
 
 export interface SpaceDeletion {
   /** The version vector of the node that deleted the space, at that moment. */
@@ -16,8 +17,11 @@ export interface SpaceDeletion {
   readonly needsRescue: boolean
 }
 
-interface DeletedSpace extends SpaceFacts {
-  /** Undefined if the deletion came from version 0.3 or through a bucket. Neither says what the deleter had seen. */
+interface DeletedSpace extends SpaceIdentity {
+  /**
+   * Undefined if the deletion came from version 0.3 or through a bucket. Neither records what the deleting node had
+   * seen.
+   */
   deletion: SpaceDeletion | undefined
   touch(): void
 }
@@ -27,12 +31,12 @@ export class Deletions<Space extends DeletedSpace> {
   readonly dead: number[] = []
   /** The last deleted generation of each name, in the order of deletion. */
   readonly ended: Map<string, number> = new Map()
-  /** Deleted spaces whose rows must stay until `rescued` is called, the oldest first. */
+  /** Deleted spaces whose rows must stay until `rescued` is called, oldest first. */
   readonly unrescued: Set<Space> = new Set()
   readonly #seen = new Map<SpaceId, ReadonlyVector>()
 
   /** `space` is called only if the rows are still needed. */
-  add({ number, name, generation }: SpaceFacts, deletion: SpaceDeletion | undefined, space: () => Space): void {
+  add({ number, name, generation }: SpaceIdentity, deletion: SpaceDeletion | undefined, space: () => Space): void {
     this.ended.delete(name)
     this.ended.set(name, generation)
     if (deletion !== undefined) this.#seen.set(spaceIdOf(name, generation), deletion.seen)
@@ -40,7 +44,10 @@ export class Deletions<Space extends DeletedSpace> {
     else this.dead.push(number)
   }
 
-  /** Keeps the vector of a deletion that has left nothing to rescue here, in memory, to pass it on. */
+  /**
+   * Remembers, in memory only, the version vector of a deletion that left nothing to rescue here, so that it can be
+   * forwarded.
+   */
   learn(space: SpaceId, seen: ReadonlyVector): void {
     this.#seen.set(space, seen)
   }
@@ -58,7 +65,10 @@ export class Deletions<Space extends DeletedSpace> {
   }
 }
 
-/** Ends the row of a deleted space. The 0 stands where the tombstones of version 0.3 have a counter, followed by another number. */
+/**
+ * Appends the deletion to the row of a deleted space. The 0 takes the position where version 0.3 tombstones have a
+ * counter, which is followed by another number.
+ */
 export function writeDeletion(row: Writer, { seen, needsRescue }: SpaceDeletion): void {
   row.number(0)
   row.bin(encodeValue([needsRescue, [...seen]]))
@@ -72,6 +82,6 @@ export function readDeletion(row: Uint8Array): SpaceDeletion | undefined {
   reader.string()
   for (let field = 0; field < 3; field++) reader.uint()
   if (!binHeaders.includes(row[reader.at])) return undefined
-  const [needsRescue, seen] = listIn(valueIn(reader.bin()))
-  return { needsRescue: needsRescue === true, seen: new Map(listIn(seen) as readonly [OriginId, number][]) }
+  const [needsRescue, seen] = asList(tryDecodeValue(reader.bin()))
+  return { needsRescue: needsRescue === true, seen: new Map(asList(seen) as readonly [OriginId, number][]) }
 }

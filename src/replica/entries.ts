@@ -1,17 +1,17 @@
-/** The entries of a space that are in memory, and what is known of the rows of evicted entries. */
+/** The in-memory entries of a space, and what is known about the rows of evicted entries. */
 import { compareUtf8 } from '../base/bytes.ts'
 import type { RowReader, RowSink } from '../base/rows.ts'
 import type { OriginId } from '../crdt/dot.ts'
 import type { EntryCache } from './cache.ts'
-import { StoredEntry, type EntryHome } from './entry.ts'
+import { StoredEntry, type EntryOwner } from './entry.ts'
 import { EntryTable } from './entry-table.ts'
 import { KeyFilter } from './key-filter.ts'
 import type { Names } from './names.ts'
 import type { SpaceBase } from './space-base.ts'
 import { isSystemKey } from './system-keys.ts'
-import { keyHash, type Tree } from './tree.ts'
+import { keyHash, type MerkleTree } from './tree.ts'
 
-export class Entries implements EntryHome {
+export class Entries implements EntryOwner {
   readonly number: number
   readonly rows: RowReader
   readonly origins: Names<OriginId>
@@ -19,17 +19,17 @@ export class Entries implements EntryHome {
   /** Entries with a live cell, in memory or not. */
   count = 0
   readonly #cache: EntryCache
-  readonly #tree: Tree
+  readonly #tree: MerkleTree
   #table = new EntryTable()
-  /** The entry that was asked for last. Usually it is asked for again. */
+  /** The most recently requested entry, which is usually requested again. */
   #latest: StoredEntry | undefined = undefined
   /** Keys that may have rows. Complete for leaves that began empty, and for system keys after `knowSystem`. */
   readonly #keys = new KeyFilter()
   #knowsSystem = false
   #dirty: StoredEntry[] = []
-  readonly #taken: (readonly StoredEntry[])[] = []
+  readonly #inFlight: (readonly StoredEntry[])[] = []
 
-  constructor({ number, rows, origins, agents }: SpaceBase, cache: EntryCache, tree: Tree) {
+  constructor({ number, rows, origins, agents }: SpaceBase, cache: EntryCache, tree: MerkleTree) {
     this.number = number
     this.rows = rows
     this.origins = origins
@@ -56,19 +56,22 @@ export class Entries implements EntryHome {
     return entry
   }
 
-  /** The entry if it is in memory, whether or not an adopted snapshot was merged into it. */
+  /** Returns the entry if it is cached, whether or not a pending snapshot has been merged into it. */
   cached(key: string): StoredEntry | undefined {
     return this.#table.get(key, keyHash(key))
   }
 
-  /** Decodes an entry from a row of a scan of `rows`, which also has its chunks. It is not cached, to keep the cache. */
+  /**
+   * Decodes an entry from a row of a scan over `rows`, which also supplies its chunks. The entry is not cached, so that
+   * scans do not pollute the cache.
+   */
   fromRow(key: string, bytes: Uint8Array, rows: RowReader = this.rows): StoredEntry {
     const entry = StoredEntry.apart(this, rows, key, keyHash(key))
     entry.decode(bytes)
     return entry
   }
 
-  /** Ends the use of an entry in a scan. Frees what types built to read it, or trims the cache if the entry is in it. */
+  /** Releases an entry after a scan has used it: frees the types' memos or, if the entry is cached, trims the cache. */
   letGo(entry: StoredEntry): void {
     if (this.#isCached(entry)) this.#cache.trim()
     else entry.release()
@@ -79,21 +82,28 @@ export class Entries implements EntryHome {
   }
 
   #mayHaveRow(key: string, hash: number): boolean {
-    const isKnown = (this.#knowsSystem && isSystemKey(key)) || this.#tree.beganEmpty(hash >>> 16)
-    return !isKnown || this.#keys.mayHave(hash)
+    const isFilterComplete = (this.#knowsSystem && isSystemKey(key)) || this.#tree.beganEmpty(hash >>> 16)
+    return !isFilterComplete || this.#keys.mayHave(hash)
   }
 
-  /** Could the entry have a row? False is certain, and cheaper than reading the entry. */
+  /**
+   * Reports whether the entry may have a row. There are no false negatives, and it is cheaper than reading the entry.
+   */
   mayHold(key: string): boolean {
     return this.#mayHaveRow(key, keyHash(key))
   }
 
-  /** Reports a system key that has a row. Keys that are written during the search for such rows are recorded anyway. */
+  /**
+   * Records a system key that has a row. Keys written while the scan for such rows runs are recorded by the write
+   * itself.
+   */
   hasSystemRow(key: string): void {
     this.#keys.add(keyHash(key))
   }
 
-  /** All system keys with rows were reported. From now on, a lookup of a missing one reads nothing. */
+  /**
+   * Declares that all system keys with rows have been recorded. From then on, looking up an absent one needs no read.
+   */
   knowSystem(): void {
     this.#knowsSystem = true
   }
@@ -104,11 +114,11 @@ export class Entries implements EntryHome {
 
   /** Keys of entries under a prefix whose latest state is not on disk, in key order. */
   unstored(prefix: string): string[] {
-    const found = new Set<string>()
-    for (const entries of [...this.#taken, this.#dirty]) {
-      for (const { key } of entries) if (key.startsWith(prefix)) found.add(key)
+    const keys = new Set<string>()
+    for (const entries of [...this.#inFlight, this.#dirty]) {
+      for (const { key } of entries) if (key.startsWith(prefix)) keys.add(key)
     }
-    return [...found].sort(compareUtf8)
+    return [...keys].sort(compareUtf8)
   }
 
   forget(entry: StoredEntry): void {
@@ -131,19 +141,19 @@ export class Entries implements EntryHome {
       entry.flush(sink)
       this.#cache.weigh(entry)
     }
-    this.#taken.push(this.#dirty)
+    this.#inFlight.push(this.#dirty)
     this.#dirty = []
   }
 
   stored(): void {
-    this.#taken.shift()
+    this.#inFlight.shift()
   }
 
   get areStored(): boolean {
-    return this.#dirty.length + this.#taken.length === 0
+    return this.#dirty.length + this.#inFlight.length === 0
   }
 
-  /** The tree is about to be repaired from the rows, so the entries in memory are no longer used. */
+  /** Discards the in-memory entries, because the Merkle tree is about to be repaired from the rows. */
   distrust(): void {
     this.#table = new EntryTable()
     this.#latest = undefined

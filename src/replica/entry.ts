@@ -12,9 +12,9 @@ import { CellPage, type StoredSibling } from './page.ts'
 import { KeyWriter, Views, table } from './row-keys.ts'
 import type { SpaceBase } from './space-base.ts'
 
-export interface EntryHome extends Pick<SpaceBase, 'number' | 'rows' | 'origins' | 'agents'> {
+export interface EntryOwner extends Pick<SpaceBase, 'number' | 'rows' | 'origins' | 'agents'> {
   forget(entry: StoredEntry): void
-  /** The entry has read more of itself, so its weight grew. */
+  /** Called when the entry has loaded more data, which increases its weight. */
   weigh(entry: StoredEntry): void
 }
 
@@ -23,11 +23,14 @@ const row = new Writer()
 const views = new Views()
 
 /** The first byte of a row that holds a directory of chunks. No cell begins with it. */
-const directory = 0xc0
+const directoryTag = 0xc0
 
-const nothing = new Uint8Array(0)
+const emptyBytes = new Uint8Array(0)
 
-/** Memory of an entry beside its cells. Measured over 200,000 entries: 225 bytes; the rest is a margin for V8. */
+/**
+ * Memory overhead of an entry, excluding its cells. Measured at 225 bytes over 200,000 entries; the rest is a margin
+ * for V8.
+ */
 const entryWeight = 300
 
 export class StoredEntry extends CellPage implements Entry {
@@ -42,33 +45,36 @@ export class StoredEntry extends CellPage implements Entry {
   version: number = nextVersion()
   /** The batch that will carry the last change. The entry may leave the cache once that batch is stored. */
   dirtyIn = 0
-  /** The adoption whose cells were merged into this entry; see adoption.ts. */
+  /** The snapshot merge that has been applied to this entry; see adoption.ts. */
   adoption: object | undefined = undefined
-  readonly #home: EntryHome
+  readonly #owner: EntryOwner
   /** The weight that the cache has counted for this entry. */
   weighed = 0
-  /** Which ring of the cache the entry is in: the large one, or the small one where entries start. */
+  /** True if the entry is in the cache's main ring, false if it is in the small ring, where entries start. */
   kept = false
   next: StoredEntry = this
   previous: StoredEntry = this
 
-  constructor(home: EntryHome, key: string, hash: number) {
+  constructor(owner: EntryOwner, key: string, hash: number) {
     super()
-    this.#home = home
+    this.#owner = owner
     this.key = key
     this.hash = hash
   }
 
-  /** An entry outside the cache that reads its chunks from `rows`. */
-  static apart({ number, origins, agents }: EntryHome, rows: RowReader, key: string, hash: number): StoredEntry {
+  /** Creates an uncached entry that reads its chunks from `rows`. */
+  static apart({ number, origins, agents }: EntryOwner, rows: RowReader, key: string, hash: number): StoredEntry {
     return new StoredEntry({ number, rows, origins, agents, forget: () => {}, weigh: () => {} }, key, hash)
   }
 
-  /** A copy of the present state that later writes do not change. `rows` provides the chunks that were not read yet. */
+  /**
+   * Returns a copy of the current state that later writes do not affect. `rows` supplies the chunks that are not loaded
+   * yet.
+   */
   copy(rows: RowReader): StoredEntry {
-    const copy = StoredEntry.apart(this.#home, rows, this.key, this.hash)
+    const copy = StoredEntry.apart(this.#owner, rows, this.key, this.hash)
     if (this.#chunks === undefined) copy.hold(this.bytes)
-    else copy.#chunks = this.#chunks.copy(copy.#home)
+    else copy.#chunks = this.#chunks.copy(copy.#owner)
     return copy
   }
 
@@ -89,11 +95,11 @@ export class StoredEntry extends CellPage implements Entry {
   }
 
   forget(): void {
-    this.#home.forget(this)
+    this.#owner.forget(this)
     this.release()
   }
 
-  /** Frees the memos that types hold of this entry. Its cells stay. */
+  /** Frees the memos that types keep for this entry. Its cells stay. */
   release(): void {
     this.#memos?.release()
   }
@@ -107,7 +113,7 @@ export class StoredEntry extends CellPage implements Entry {
   }
 
   memo(type: TypeId): { value: unknown } {
-    this.#memos ??= new Memos(this.version, () => this.#home.weigh(this))
+    this.#memos ??= new Memos(this.version, () => this.#owner.weigh(this))
     return this.#memos.of(type)
   }
 
@@ -116,18 +122,18 @@ export class StoredEntry extends CellPage implements Entry {
     return version > this.version ? undefined : this.#memos?.since(version)
   }
 
-  /** Loads a cell, so that changing it will read nothing. */
+  /** Loads a cell, so that changing it needs no disk read. */
   touch(name: string): void {
     this.#chunks?.touch(name)
   }
 
   at(name: string): readonly StoredSibling[] {
-    return this.#chunks === undefined ? this.cell(name, this.#home) : this.#chunks.cell(name)
+    return this.#chunks === undefined ? this.cell(name, this.#owner) : this.#chunks.cell(name)
   }
 
-  /** All cells in order, starting from a name. A name restricts them to its type. */
+  /** Returns the cells in order, starting at `name`. A non-empty name also restricts them to its type. */
   cellsFrom(name: string): Iterable<readonly StoredSibling[]> {
-    return this.#chunks === undefined ? this.from(name, this.#home) : this.#chunks.from(name)
+    return this.#chunks === undefined ? this.from(name, this.#owner) : this.#chunks.from(name)
   }
 
   /** The latest siblings of a type. Undefined for a small entry, which is quick to search. */
@@ -143,23 +149,23 @@ export class StoredEntry extends CellPage implements Entry {
     return this.#chunks?.last(type, count)
   }
 
-  /** Replaces the siblings of a cell. They must be in order. The caller updates the tree. */
+  /** Replaces the siblings of a cell. They must be sorted. The caller updates the Merkle tree. */
   set(name: string, siblings: Siblings): void {
     this.version = nextVersion()
     this.#memos?.changed(this.version, name, this.weighed)
     if (this.#chunks !== undefined) return this.#chunks.set(name, siblings)
     if (siblings.length === 0 || this.#types?.includes(name.charCodeAt(0)) !== true) this.#types = undefined
-    this.setCell(name, siblings, this.#home)
+    this.setCell(name, siblings, this.#owner)
     if (this.sizeBytes <= limits.chunkBytes || this.middle(name) === undefined) return
-    this.#chunks = Chunks.of(this.#home, this.key, () => this.#home.weigh(this), this, name)
-    this.hold(nothing)
+    this.#chunks = Chunks.of(this.#owner, this.key, () => this.#owner.weigh(this), this, name)
+    this.hold(emptyBytes)
   }
 
   get isLarge(): boolean {
     return this.#chunks?.isLarge ?? false
   }
 
-  /** Is nearly everything in memory that a read or write of this entry needs? */
+  /** Whether nearly everything that a read or write of this entry needs is in memory. */
   get isAtHand(): boolean {
     return this.#chunks?.isAtHand ?? true
   }
@@ -172,24 +178,25 @@ export class StoredEntry extends CellPage implements Entry {
     return this.sizeBytes + (this.#chunks?.heldBytes ?? 0)
   }
 
-  /** Every live sibling, or those in the cells that `cellsFrom` finds. Clears use it. */
+  /** Returns all live siblings, or those in the cells that `cellsFrom(name)` yields. Used by clears. */
   siblings(name: string = ''): StoredSibling[] {
     return [...this.cellsFrom(name)].flat()
   }
 
   #rowKey(): Uint8Array {
-    return keys.start(table.entry).short(this.#home.number).text(this.key).bytes
+    return keys.start(table.entry).short(this.#owner.number).text(this.key).bytes
   }
 
   read(): void {
-    const bytes = this.#home.rows.get(this.#rowKey())
+    const bytes = this.#owner.rows.get(this.#rowKey())
     if (bytes === undefined) return
     this.decode(bytes)
     if (this.#chunks === undefined) this.settle()
   }
 
   decode(bytes: Uint8Array): void {
-    if (bytes[0] === directory) this.#chunks = Chunks.read(this.#home, this.key, () => this.#home.weigh(this), bytes)
+    if (bytes[0] === directoryTag)
+      this.#chunks = Chunks.read(this.#owner, this.key, () => this.#owner.weigh(this), bytes)
     else this.hold(bytes)
   }
 

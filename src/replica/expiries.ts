@@ -1,8 +1,8 @@
-/** The rows that list what expires in a space, sorted by time. */
+/** The expiry index of a space: rows that list the expiring siblings, sorted by time. */
 import { binaryString, fromBinaryString, fromUtf8, utf8 } from '../base/bytes.ts'
 import type { RowSink } from '../base/rows.ts'
 import type { Sibling } from '../crdt/merge-cell.ts'
-import { bytesOf, type Dot } from '../crdt/dot.ts'
+import { originToBytes, type Dot } from '../crdt/dot.ts'
 import { decodeOrigin } from './names.ts'
 import { KeyWriter, orderedAt, spaceNumberOf, table } from './row-keys.ts'
 
@@ -43,16 +43,16 @@ export class Expiries {
 
   flush(sink: RowSink): void {
     for (const { key, name, sibling, isRemoved } of this.#changes) {
-      const named = utf8(key)
+      const keyBytes = utf8(key)
       const { bytes } = keys
         .start(table.expiry)
         .short(this.#space)
         .ordered(sibling.expires)
-        .ordered(named.length)
-        .raw(named)
+        .ordered(keyBytes.length)
+        .raw(keyBytes)
         .ordered(name.length)
         .raw(fromBinaryString(name))
-        .raw(bytesOf(sibling.origin))
+        .raw(originToBytes(sibling.origin))
         .ordered(sibling.seq)
       if (isRemoved) sink.del(bytes)
       else sink.put(bytes, new Uint8Array(0))
@@ -61,7 +61,7 @@ export class Expiries {
   }
 }
 
-export function expiryAt(rowKey: Uint8Array): { readonly atMs: number; readonly expiring: Expiring } {
+export function decodeExpiryKey(rowKey: Uint8Array): { readonly atMs: number; readonly expiring: Expiring } {
   const at = orderedAt(rowKey, spaceNumberOf(rowKey).next)
   const keyLength = orderedAt(rowKey, at.next)
   const nameAt = keyLength.next + keyLength.value

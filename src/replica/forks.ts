@@ -1,107 +1,123 @@
 /**
- * Forks: two histories under the name of one origin, because the memory of a running node was cloned or a peer lies. These
- * functions compare what two replicas know of an origin and decide what follows. They change nothing. The rules are in
- * docs/internals/decisions/sync.md, 10 to 15, and test/model-check checks them.
+ * Fork detection. A fork is two histories under one origin, which arises when the memory of a running node is cloned or
+ * a peer lies. These functions compare what two replicas know about an origin and decide on an action, without side
+ * effects. The rules are 10 to 15 in docs/internals/decisions/sync.md, and test/model-check verifies them.
  */
 import { compareBytes, equalBytes } from '../base/bytes.ts'
 import { limits } from '../base/limits.ts'
 import { linkBytes } from '../crdt/delta.ts'
 import type { OriginId } from '../crdt/dot.ts'
-import type { ChainHead, Fork, Head, LinkRun } from '../wire/frame.ts'
+import type { ChainHead, Fork, Head, ChainHashRun } from '../wire/frame.ts'
 import type { OriginLog } from './log.ts'
 import { bytesOfChain } from './history.ts'
 import type { Space } from './space.ts'
 
 /**
- * What to do about an origin after a peer reported its head.
+ * The action to take for an origin after a peer has reported its head.
  *
  * - `none`: no difference is known.
- * - `take`: the peer closed it exactly where it stands here. Close it here too.
+ * - `take`: the peer closed the origin at exactly the local head. Close it here too.
  * - `close`: this side wins. Close the origin here.
- * - `ask`: this side wins, but the point where the histories part is not known yet.
- * - `wait`: the other side wins, and will close the origin.
+ * - `ask`: this side wins, but the point of divergence is not known yet.
+ * - `wait`: the peer wins, and will close the origin.
  * - `tell`: the peer does not know that the origin is closed here.
- * - `astray`: the peer closed it, and this replica has another history.
+ * - `astray`: the peer closed the origin, and this replica is on the losing branch.
  */
-type Meeting =
+type ForkAction =
   | { readonly kind: 'none' | 'ask' | 'wait' | 'tell' | 'astray' }
   | { readonly kind: 'take' | 'close'; readonly fork: Fork }
 
-const nothing: Meeting = { kind: 'none' }
+const noAction: ForkAction = { kind: 'none' }
 
-function linkOfHead({ chain }: ChainHead): Uint8Array {
+function headChainHash({ chain }: ChainHead): Uint8Array {
   return chain.subarray(0, linkBytes)
 }
 
-function linkTold(log: OriginLog, head: ChainHead, run: LinkRun | undefined, seq: number): Uint8Array | undefined {
-  if (seq === head.seq) return linkOfHead(head)
-  // All chains of an origin start alike.
+function peerChainHash(
+  log: OriginLog,
+  head: ChainHead,
+  run: ChainHashRun | undefined,
+  seq: number,
+): Uint8Array | undefined {
+  if (seq === head.seq) return headChainHash(head)
+  // All chains of an origin start with the same hash.
   if (seq === 0) return log.linkAt(0)
   if (run === undefined || seq < run.from) return undefined
   const at = linkBytes * (seq - run.from)
   return at < run.links.length ? run.links.subarray(at, at + linkBytes) : undefined
 }
 
-/** `run`: the part of the chain before the head that the peer sent. */
-export function meet(space: Space, head: ChainHead, run: LinkRun | undefined): Meeting {
+/** Compares a peer's head with the local log. `run` holds the chain hashes before the head, if the peer sent any. */
+export function compareHeads(space: Space, head: ChainHead, run: ChainHashRun | undefined): ForkAction {
   const log = space.logs.get(head.origin)
-  if (log === undefined || log.seq === 0) return nothing
+  if (log === undefined || log.seq === 0) return noAction
   const { seq, fork } = log
   const chain = bytesOfChain(log.chain)
   const order = seq === head.seq ? compareBytes(chain, head.chain) : seq - head.seq
   if (order === 0) {
     if (head.fork !== undefined && fork === undefined) return { kind: 'take', fork: head.fork }
-    return fork !== undefined && head.fork === undefined ? { kind: 'tell' } : nothing
+    return fork !== undefined && head.fork === undefined ? { kind: 'tell' } : noAction
   }
   if (fork !== undefined && head.fork !== undefined) return { kind: order > 0 ? 'tell' : 'astray' }
-  if (head.fork !== undefined) return isAstray(log, head, run) ? { kind: 'astray' } : nothing
+  if (head.fork !== undefined) return isOnLosingBranch(log, head, run) ? { kind: 'astray' } : noAction
   const common = Math.min(seq, head.seq)
-  const [here, there] = [log.linkAt(common), linkTold(log, head, run, common)]
-  const differs = here !== undefined && there !== undefined && !equalBytes(here, there)
-  if (fork !== undefined) return differs || head.seq > seq || here === undefined ? { kind: 'tell' } : nothing
-  if (!differs) return nothing
+  const [local, remote] = [log.linkAt(common), peerChainHash(log, head, run, common)]
+  const differs = local !== undefined && remote !== undefined && !equalBytes(local, remote)
+  if (fork !== undefined) return differs || head.seq > seq || local === undefined ? { kind: 'tell' } : noAction
+  if (!differs) return noAction
   if (order < 0) return { kind: 'wait' }
-  return run === undefined ? { kind: 'ask' } : { kind: 'close', fork: parting(log, head, run) }
+  return run === undefined ? { kind: 'ask' } : { kind: 'close', fork: findDivergence(log, head, run) }
 }
 
-/** Whether the local history lost a fork that the peer has closed: it is not known to be part of the surviving chain. */
-function isAstray(log: OriginLog, head: ChainHead, run: LinkRun | undefined): boolean {
+/**
+ * Reports whether the local history lost a fork that the peer has closed, that is, it is not known to be part of the
+ * surviving chain.
+ */
+function isOnLosingBranch(log: OriginLog, head: ChainHead, run: ChainHashRun | undefined): boolean {
   const { seq, at, link } = head.fork as Fork
   if (log.seq > head.seq) return true
   if (log.seq >= at) {
-    const here = log.linkAt(at)
-    return here === undefined || !equalBytes(here, link)
+    const local = log.linkAt(at)
+    return local === undefined || !equalBytes(local, link)
   }
   if (log.seq < seq) return false
-  const there = linkTold(log, head, run, log.seq)
-  return there === undefined || !equalBytes(there, log.linkAt(log.seq) as Uint8Array)
+  const remote = peerChainHash(log, head, run, log.seq)
+  return remote === undefined || !equalBytes(remote, log.linkAt(log.seq) as Uint8Array)
 }
 
-/** The point where two histories part, as far as both chains are known. The local history survives. */
-function parting(log: OriginLog, head: ChainHead, run: LinkRun): Fork {
-  let same = 0
+/**
+ * Locates the point where two histories diverge, as precisely as the known chain hashes allow. The local history
+ * survives.
+ */
+function findDivergence(log: OriginLog, head: ChainHead, run: ChainHashRun): Fork {
+  let lastCommon = 0
   for (let at = run.from; at < head.seq && at <= log.seq; at++) {
-    const [here, there] = [log.linkAt(at), linkTold(log, head, run, at)]
-    if (here === undefined || there === undefined) continue
-    if (!equalBytes(here, there)) return { seq: same + 1, at, link: here }
-    same = at
+    const [local, remote] = [log.linkAt(at), peerChainHash(log, head, run, at)]
+    if (local === undefined || remote === undefined) continue
+    if (!equalBytes(local, remote)) return { seq: lastCommon + 1, at, link: local }
+    lastCommon = at
   }
   const at = Math.min(head.seq, log.seq)
-  return { seq: same + 1, at, link: log.linkAt(at) as Uint8Array }
+  return { seq: lastCommon + 1, at, link: log.linkAt(at) as Uint8Array }
 }
 
-/** The part of the chain before a head that an offer contained. */
-export function runBefore({ origin, seq, links }: Head): LinkRun | undefined {
+/** Returns the chain hashes preceding a head, if the snapshot sender included them. */
+export function chainHashesBefore({ origin, seq, links }: Head): ChainHashRun | undefined {
   return links && { origin, from: seq - links.length / linkBytes, links }
 }
 
-/** The chain of an origin up to a sequence, as far as the log reaches and a frame may hold. */
-export function linksOf(space: Space, origin: OriginId, upTo: number, most: number = limits.forkLinks): LinkRun {
+/** Returns the chain hashes of an origin up to `upTo`, going back as far as the log reaches and a frame allows. */
+export function chainHashesOf(
+  space: Space,
+  origin: OriginId,
+  upTo: number,
+  maxHashes: number = limits.forkLinks,
+): ChainHashRun {
   const log = space.history.log(origin)
   const last = Math.min(upTo, log.seq)
   const links: Uint8Array[] = []
   let from = last + 1
-  while (from > 1 && links.length < most) {
+  while (from > 1 && links.length < maxHashes) {
     const link = log.linkAt(from - 1)
     if (link === undefined) break
     links.push(link)

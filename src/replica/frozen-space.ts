@@ -1,6 +1,6 @@
 /**
- * The entries of a space at one moment, for a reader that continues while others write. They come from a snapshot of the store, and
- * from copies of those that were not stored.
+ * A consistent view of the entries of a space at one instant, for a reader that runs concurrently with writers. It
+ * combines a store snapshot with copies of the entries that were not yet stored.
  */
 import { assert } from '../base/assert.ts'
 import { compareUtf8 } from '../base/bytes.ts'
@@ -15,7 +15,7 @@ export class FrozenSpace {
   readonly #rows: RowReader
   /** Entries in memory with a later version were changed or loaded after that moment. */
   readonly #version: number = nextVersion()
-  /** In the order of their keys. */
+  /** Sorted by key. */
   readonly #unstored: readonly StoredEntry[]
   #next = 0
 
@@ -31,12 +31,15 @@ export class FrozenSpace {
     })
   }
 
-  /** Entries up to the last of these rows, or all that remain. Read each before taking the next: it may be live, and change. */
+  /**
+   * Yields the entries up to the last row of `page`, or all remaining entries if there is no page. Read each entry
+   * before advancing, because it may be the live one and change.
+   */
   *entries(page?: readonly Row[]): Generator<StoredEntry, void, void> {
     for (const [rowKey, row] of page ?? []) {
       const key = entryKeyOf(rowKey)
       yield* this.#unstoredBefore(key)
-      if (this.#unstored[this.#next]?.key === key) yield this.#present(this.#unstored[this.#next++] as StoredEntry)
+      if (this.#unstored[this.#next]?.key === key) yield this.#liveOrCopy(this.#unstored[this.#next++] as StoredEntry)
       else yield this.#unchanged(key) ?? this.#space.entries.fromRow(key, row, this.#rows)
     }
     if (page === undefined) yield* this.#unstoredBefore(undefined)
@@ -46,15 +49,15 @@ export class FrozenSpace {
     for (let copy = this.#unstored[this.#next]; copy !== undefined; copy = this.#unstored[this.#next]) {
       if (key !== undefined && compareUtf8(copy.key, key) >= 0) return
       this.#next++
-      yield this.#present(copy)
+      yield this.#liveOrCopy(copy)
     }
   }
 
-  #present(copy: StoredEntry): StoredEntry {
+  #liveOrCopy(copy: StoredEntry): StoredEntry {
     return this.#unchanged(copy.key) ?? copy
   }
 
-  /** The entry in memory, if it has not changed since. */
+  /** Returns the cached entry if it has not changed since the view was created. */
   #unchanged(key: string): StoredEntry | undefined {
     const entry = this.#space.entries.cached(key)
     return entry !== undefined && entry.version < this.#version ? entry : undefined

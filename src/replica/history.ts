@@ -1,4 +1,7 @@
-/** The deltas of a space: a log for each origin, the vector over all of them, and what the next delta will name as seen. */
+/**
+ * The delta history of a space: one log per origin, the version vector over all of them, and the causal context for the
+ * next local delta.
+ */
 import { limits } from '../base/limits.ts'
 import type { RowReader, RowSink } from '../base/rows.ts'
 import { none } from '../base/short-lists.ts'
@@ -12,8 +15,8 @@ import type { Names } from './names.ts'
 import { Ranks } from './ranks.ts'
 import type { SpaceBase } from './space-base.ts'
 
-/** Above this many origins, compare only the changed origins. A guess: with fewer, comparing all takes no longer. */
-const compareAllUpTo = 64
+/** Above this many origins, only the changed ones are compared. Untuned: with fewer, comparing all is no slower. */
+const maxFullCompareOrigins = 64
 
 export class History implements Omit<SpaceBase, 'agents'> {
   readonly number: number
@@ -25,26 +28,38 @@ export class History implements Omit<SpaceBase, 'agents'> {
   readonly logs: Map<OriginId, OriginLog> = new Map()
   readonly vector: Vector = new Map()
   readonly ranks: Ranks = new Ranks(this.vector)
-  /** The sequences that count as seen: the vector, and everything of an origin that ended in a fork. */
+  /**
+   * The sequence numbers that count as seen: the version vector, with no upper bound for origins that were closed by a
+   * fork.
+   */
   readonly reach: Seen = {
     get: (origin) => (this.logs.get(origin)?.fork === undefined ? this.vector.get(origin) : Infinity),
   }
-  /** By own origin, the first sequence that must not be sent yet because it is not on disk. Includes earlier incarnations. */
+  /**
+   * For each of this node's origins, including earlier epochs, the first sequence number that must not be sent because
+   * it is not yet on disk.
+   */
   readonly keptFrom: Map<OriginId, number> = new Map()
-  /** Vectors of snapshots that are being sent. The deltas beyond them are not pruned: the peers will ask for them next. */
+  /**
+   * Version vectors of snapshots that are being sent. Deltas beyond them are not pruned, because the peers will request
+   * them next.
+   */
   readonly pins: Set<ReadonlyVector> = new Set()
-  /** The number of deltas applied here. It gives each a place in the local order. */
+  /** The number of deltas applied here, which gives each its position in the local apply order. */
   places = 0
-  /** Bytes of all logs, and the bytes that the last pruning had to leave. */
+  /** Total size of all logs, and the bytes that the last pruning could not remove. */
   logBytes = 0
   leftBytes = 0
-  /** The last change that was pruned early, for lack of room, and the time until which it should have been kept. */
+  /**
+   * The time of the last change that was pruned early to free space, and the time until which it should have been
+   * retained.
+   */
   short: { readonly atMs: number; readonly untilMs: number } | undefined
   /** Increases whenever the durable vector may have changed. */
   durables = 0
-  /** Origins that advanced since this node's last delta. They are the context of the next one. */
-  readonly #news = new Set<OriginId>()
-  /** The vector as a context, without the changes to the origins in `#advanced`. */
+  /** Origins that advanced since this node's last delta. They form the context of the next one. */
+  readonly #advancedSinceWrite = new Set<OriginId>()
+  /** The version vector as a `Context`. It is stale for the origins in `#advanced`. */
   #context: Context = Context.none
   readonly #advanced = new Set<OriginId>()
   readonly #undurable = new Set<OriginLog>()
@@ -67,53 +82,59 @@ export class History implements Omit<SpaceBase, 'agents'> {
   /** Records a delta whose writes were just applied. The caller has advanced the chain of its log. */
   append(log: OriginLog, { origin, seq, time, context }: Delta, body: Uint8Array, own: boolean): void {
     this.#advance(origin, seq)
-    if (!own) this.#news.add(origin)
-    else if (this.#news.size > 0) this.#news.clear()
+    if (!own) this.#advancedSinceWrite.add(origin)
+    else if (this.#advancedSinceWrite.size > 0) this.#advancedSinceWrite.clear()
     log.append(body, ++this.places, time, context)
     this.logBytes += body.length
   }
 
   #advance(origin: OriginId, seq: number): void {
     const { vector } = this
-    const known = vector.size
+    const previousSize = vector.size
     this.#advanced.add(origin)
     if (seq === 0) vector.delete(origin)
     else vector.set(origin, seq)
-    if (vector.size !== known) this.ranks.moved()
+    if (vector.size !== previousSize) this.ranks.moved()
   }
 
   contextFor(own: OriginId): readonly Dot[] {
     const isFirst = !this.vector.has(own)
-    if (!isFirst && this.#news.size === 0) return none
+    if (!isFirst && this.#advancedSinceWrite.size === 0) return none
     const context: Dot[] = []
-    for (const origin of isFirst ? this.vector.keys() : this.#news) {
+    for (const origin of isFirst ? this.vector.keys() : this.#advancedSinceWrite) {
       if (origin !== own) context.push({ origin, seq: this.vector.get(origin) as number })
     }
     return context
   }
 
-  /** Call this before a node continues an origin. Finds what was seen since its last delta, which no row records. */
+  /**
+   * Recomputes which origins advanced since the last delta of `own`, which no row records. Must be called before a node
+   * resumes an origin.
+   */
   recallNews(own: OriginId): void {
     const context = this.logs.get(own)?.context
     if (context === undefined) return
-    this.#news.clear()
+    this.#advancedSinceWrite.clear()
     for (const [origin, seq] of this.vector)
-      if (origin !== own && seq > (context.get(origin) ?? 0)) this.#news.add(origin)
+      if (origin !== own && seq > (context.get(origin) ?? 0)) this.#advancedSinceWrite.add(origin)
   }
 
-  /** What an origin had not seen when it wrote its last delta: for each other origin, the first unseen sequence. */
+  /**
+   * Returns what an origin had not seen when it wrote its last delta: the first unseen sequence number of each other
+   * origin.
+   */
   unseenBy(origin: OriginId): readonly (readonly [origin: OriginId, from: number])[] {
     const { vector, origins } = this
     const { context } = this.log(origin)
-    if (vector.size <= compareAllUpTo) return context.lacks(vector)
+    if (vector.size <= maxFullCompareOrigins) return context.lacks(vector)
     this.#context = this.#context.changedBy(
-      Array.from(this.#advanced, (one) => [origins.numberOf(one), vector.get(one) ?? 0] as const),
+      Array.from(this.#advanced, (advanced) => [origins.numberOf(advanced), vector.get(advanced) ?? 0] as const),
     )
     this.#advanced.clear()
     return context.lacks(context.differing(this.#context))
   }
 
-  /** The hash over all deltas of an origin that are here. */
+  /** Returns the chain hash over all local deltas of an origin. */
   chainOf(origin: OriginId): Chain {
     return this.logs.get(origin)?.chain ?? startChain(this.name, this.generation, origin)
   }
@@ -135,7 +156,7 @@ export class History implements Omit<SpaceBase, 'agents'> {
     return vector
   }
 
-  /** A delta of the log, if it may leave this node. */
+  /** Returns a delta from the log, if it may be sent to peers. */
   leaving(origin: OriginId, seq: number): LogEntry | undefined {
     if (seq >= (this.keptFrom.get(origin) ?? Infinity)) return undefined
     return this.logs.get(origin)?.entry(seq)
@@ -149,15 +170,15 @@ export class History implements Omit<SpaceBase, 'agents'> {
   }
 
   positions(): Position[] {
-    const found: Position[] = []
+    const positions: Position[] = []
     for (const { origin, seq, chain, time, context, fork } of this.logs.values()) {
       if (seq === 0) continue
-      found.push({ origin, seq, chain: bytesOfChain(chain), time, context: context.whole(), ...(fork && { fork }) })
+      positions.push({ origin, seq, chain: bytesOfChain(chain), time, context: context.whole(), ...(fork && { fork }) })
     }
-    return found
+    return positions
   }
 
-  /** The origins with their chains, as many as fit a frame, and the forks in which they ended. */
+  /** Returns the chain head of each origin, with its fork if it has one, for as many origins as fit in a frame. */
   chainHeads(): ChainHead[] {
     const heads: ChainHead[] = []
     for (const { origin, seq, chain, fork } of this.logs.values()) {
@@ -167,21 +188,27 @@ export class History implements Omit<SpaceBase, 'agents'> {
     return heads
   }
 
-  /** Raises the vector, the chains and the contexts to the positions of another replica, whose cells are here or will be. */
+  /**
+   * Advances the version vector, chains and contexts to the positions of another replica whose cells have been or will
+   * be merged.
+   */
   raise(positions: Iterable<Position>): void {
     for (const position of positions) {
       if (position.seq > (this.vector.get(position.origin) ?? 0)) this.adopt(position, true)
     }
   }
 
-  /** Takes over another replica's position in an origin. `goesOn`: the deltas here are the beginning of its history. */
-  adopt(position: Position, goesOn: boolean = false): void {
+  /**
+   * Takes over another replica's position for an origin. `isPrefix` means that the local deltas are a prefix of its
+   * history.
+   */
+  adopt(position: Position, isPrefix: boolean = false): void {
     const { origin, seq, chain } = position
     const log = this.log(origin)
     this.logBytes -= log.bytes
-    log.adopt(position, chainOf(chain), this.places, goesOn)
+    log.adopt(position, chainOf(chain), this.places, isPrefix)
     this.#advance(origin, seq)
-    this.#news.add(origin)
+    this.#advancedSinceWrite.add(origin)
   }
 
   dropHead(origin: OriginId): void {
@@ -190,7 +217,7 @@ export class History implements Omit<SpaceBase, 'agents'> {
     const chain = startChain(this.name, this.generation, origin)
     log.adopt({ seq: 0, time: 0, context: Context.none }, chain, this.places, false)
     this.#advance(origin, 0)
-    this.#news.delete(origin)
+    this.#advancedSinceWrite.delete(origin)
   }
 
   get isPlain(): boolean {
@@ -198,10 +225,10 @@ export class History implements Omit<SpaceBase, 'agents'> {
     return true
   }
 
-  /** Writes the changed rows. Returns each changed log with its present sequence. */
+  /** Writes the changed rows. Returns each changed log with its current sequence number. */
   flush(sink: RowSink): (readonly [log: OriginLog, seq: number])[] {
     if (!this.#isSwept) {
-      // Once after opening is enough: later flushes leave little behind.
+      // One sweep after opening is enough, because later flushes leave little garbage.
       this.#isSwept = true
       this.anchors.sweep(
         Array.from(this.logs.values(), ({ context }) => context.anchor),
@@ -226,14 +253,16 @@ export class History implements Omit<SpaceBase, 'agents'> {
     }
   }
 
-  /** Counts a log whose rows were read when the replica opened. Rows that the store returns may not be durable yet. */
+  /**
+   * Registers a log whose rows were read when the replica opened. Rows that the store returns may not be durable yet.
+   */
   loaded(log: OriginLog): void {
     this.logBytes += log.bytes
     this.#advance(log.origin, log.seq)
     this.#undurable.add(log)
   }
 
-  /** Everything stored so far is as durable as this node can make it. */
+  /** Marks everything stored so far as durable, to the extent that this node can make it so. */
   durable(): void {
     for (const log of this.#undurable) log.durableSeq = log.storedSeq
     this.#undurable.clear()
@@ -241,7 +270,7 @@ export class History implements Omit<SpaceBase, 'agents'> {
   }
 }
 
-/** The 16 bytes of a chain, as frames carry them. */
+/** Encodes a chain hash as the 16 bytes that frames carry. */
 export function bytesOfChain(chain: Chain): Uint8Array {
   const bytes = new Uint8Array(16)
   const view = new DataView(bytes.buffer)

@@ -1,37 +1,38 @@
 /**
- * One origin's part of a space: its sequence, its chain, and its part of the log. The log keeps whole deltas, in the bytes in
- * which they were written, from a floor up to the head. Catch-up and history read it.
+ * One origin's share of a space: its sequence number, its hash chain and its log. The log holds complete deltas, in
+ * their original encoding, from a floor up to the head. Catch-up and history queries read it.
  *
- * Pruning removes segments of 256 deltas and reads no delta: each segment records its size and the time of its last delta.
+ * Pruning removes segments of 256 deltas without reading them, because each segment records its size and the time of
+ * its last delta.
  *
- * After a purge of values, the log keeps only the remains of a delta. They are never sent to peers as that delta.
+ * After a purge, the log keeps only a redacted remainder of a delta, which is never sent to peers in the delta's place.
  *
- * An origin that was adopted from a snapshot has no log before its head, only a *trail*: the chain hashes before the head, as
- * far back as the giver had them. The trail reveals a fork when a delta of the losing side arrives later.
+ * An origin received through a snapshot has no log before its head, only a *trail*: the chain hashes before the head,
+ * as far back as the sender had them. The trail reveals a fork if a delta of the losing branch arrives later.
  */
 import { assert } from '../base/assert.ts'
 import { hash128, lanes } from '../base/hash.ts'
 import { Reader, Writer } from '../base/msgpack.ts'
 import type { RowSink } from '../base/rows.ts'
 import { decodeDelta, encodeDelta, linkBytes, linkOf, startChain, type Chain } from '../crdt/delta.ts'
-import { bytesOf, type Dot, type OriginId } from '../crdt/dot.ts'
+import { originToBytes, type Dot, type OriginId } from '../crdt/dot.ts'
 import type { Fork } from '../wire/frame.ts'
 import { OriginContext } from './anchors.ts'
 import type { Context } from './context.ts'
 import type { History } from './history.ts'
 import { KeyWriter, Views, table } from './row-keys.ts'
 
-/** Deltas in a segment. A guess: small enough to prune finely, large enough to be rare. */
+/** Deltas per segment. Untuned: small enough for fine-grained pruning, and large enough that segments are few. */
 const segmentDeltas = 256
 
 export interface LogEntry {
-  /** Place in the order in which this node applied the space's deltas. */
+  /** Position in the order in which this node applied the space's deltas. */
   readonly place: number
   readonly body: Uint8Array
 }
 
-/** Stands between the place and the remains of a purged delta. No delta begins with this byte. */
-const purgedMark = 0xc0
+/** Separates the local position from the remainder of a purged delta. No delta begins with this byte. */
+const purgedTag = 0xc0
 
 /** A replica's position in an origin. */
 export interface Position {
@@ -41,13 +42,13 @@ export interface Position {
   readonly chain: Uint8Array
   readonly time: number
   readonly context: Context
-  /** Set if the origin ended there in a fork. */
+  /** Set if a fork closed the origin at this position. */
   readonly fork?: Fork
-  /** Links of the chain just before the head: at the sequences up to seq - 1. */
+  /** The chain hashes immediately before the head, up to sequence number `seq - 1`. */
   readonly links?: Uint8Array
 }
 
-/** Links of a chain at neighbouring sequences up to `to`. */
+/** Chain hashes at consecutive sequence numbers, ending at `to`. */
 interface Trail {
   readonly to: number
   readonly links: Uint8Array
@@ -61,7 +62,7 @@ export interface Segment {
   readonly time: number
 }
 
-type GrowingSegment = { -readonly [Fact in keyof Segment]: Segment[Fact] }
+type GrowingSegment = { -readonly [K in keyof Segment]: Segment[K] }
 
 const keys = new KeyWriter()
 const row = new Writer()
@@ -77,49 +78,52 @@ export class OriginLog implements Dot {
   readonly chain: Chain
   time = 0
   place = 0
-  /** The first sequence that the log still holds; seq + 1 when it holds none. */
+  /** The first sequence number still in the log, or `seq + 1` if the log is empty. */
   floor = 1
   bytes = 0
-  /** Everything that the origin had seen of others at its last delta. */
+  /** The origin's causal context as of its last delta. */
   readonly context: OriginContext
-  /** Set if the origin had two histories. It ends at the present sequence. */
+  /** Set if the origin forked. It is then closed at the current sequence number. */
   fork: Fork | undefined = undefined
   dirty = false
   /** The highest sequence that is durable here. Peers may rely on it. */
   durableSeq = 0
-  readonly #home: History
+  readonly #history: History
   #digestSeq = 0
   #digest1 = 0
   #digest2 = 0
-  /** Deltas that are not on disk yet, and the place of each. */
-  readonly #waiting: Uint8Array[] = []
+  /** Deltas that are not on disk yet, and their local positions. */
+  readonly #pending: Uint8Array[] = []
   readonly #places: number[] = []
-  /** The number of waiting deltas that are in taken batches. */
-  #taken = 0
-  /** This node's own deltas that the store has just got. They leave for peers now, and are not read back for that. */
-  #leaving = noBatch
+  /** The number of pending deltas that are in batches being written. */
+  #inFlight = 0
+  /**
+   * This node's own deltas from the batch just stored. They are about to be sent to peers, and are cached to avoid
+   * reading them back.
+   */
+  #outgoing = noBatch
   #segments: GrowingSegment[] = []
   #closed: Segment[] = []
-  #doomed: Segment[] = []
-  /** The stored sequence before a head was adopted, until that head is on disk. */
+  #toDelete: Segment[] = []
+  /** The stored sequence number from before `adopt` replaced the head. Applies until the new head is on disk. */
   #storedBefore: number | undefined = undefined
-  #adoptionTaken = false
-  /** Kept until it is on disk. Later the rare lookups read its row. */
+  #isNewHeadFlushed = false
+  /** Held in memory until it is on disk. After that, the rare lookups read its row. */
   #trail: Trail | undefined = undefined
-  #trailTaken = false
-  /** The first delta no longer names all that its writer had seen, or never did. */
+  #isTrailFlushed = false
+  /** The first delta no longer lists its writer's full causal context, or never did. */
   #isTrimmed = false
-  /** The remains of purged deltas until the store has them, and the sequences that are being written. */
+  /** Remainders of purged deltas that are not stored yet, and the sequence numbers of those being written. */
   readonly #purged = new Map<number, LogEntry>()
   #purging: number[] = []
-  #asked: { readonly seq: number; readonly place: number } | undefined = undefined
+  #lastLookup: { readonly seq: number; readonly place: number } | undefined = undefined
 
-  constructor(home: History, origin: OriginId) {
-    this.#home = home
+  constructor(history: History, origin: OriginId) {
+    this.#history = history
     this.origin = origin
-    this.number = home.origins.numberOf(origin)
-    this.chain = startChain(home.name, home.generation, origin)
-    this.context = new OriginContext(origin, home.anchors, home.origins)
+    this.number = history.origins.numberOf(origin)
+    this.chain = startChain(history.name, history.generation, origin)
+    this.context = new OriginContext(origin, history.anchors, history.origins)
   }
 
   append(body: Uint8Array, place: number, time: number, context: readonly Dot[]): void {
@@ -129,7 +133,7 @@ export class OriginLog implements Dot {
     this.bytes += body.length
     this.dirty = true
     this.context.add(context, this.seq === 1)
-    this.#waiting.push(body)
+    this.#pending.push(body)
     this.#places.push(place)
     let segment = this.#segments.at(-1)
     if (segment === undefined || segment.last - segment.first + 1 >= segmentDeltas) {
@@ -141,22 +145,27 @@ export class OriginLog implements Dot {
     segment.time = time
   }
 
-  /** A delta of the log. Undefined below the floor, beyond the head, and where it was purged. */
+  /** Returns a delta from the log, or undefined if it is below the floor, beyond the head, or purged. */
   entry(seq: number): LogEntry | undefined {
     const row = this.#row(seq)
     return row?.isPurged === true ? undefined : row
   }
 
-  /** The place of a delta in the log. The last answer is cached, since sending in pieces asks for it repeatedly. */
+  /**
+   * Returns the local position of a delta. The last result is cached, because a paged transfer requests it repeatedly.
+   */
   placeOf(seq: number): number | undefined {
-    if (this.#asked?.seq !== seq) {
+    if (this.#lastLookup?.seq !== seq) {
       const place = this.entry(seq)?.place
-      this.#asked = place === undefined ? undefined : { seq, place }
+      this.#lastLookup = place === undefined ? undefined : { seq, place }
     }
-    return this.#asked?.place
+    return this.#lastLookup?.place
   }
 
-  /** A delta of the log, or its remains after a purge. For histories, watches and purges, never for replication. */
+  /**
+   * Returns a delta from the log, or its remainder after a purge. For history queries, watches and purges; never for
+   * replication.
+   */
   remains(seq: number): (LogEntry & { readonly isPurged: boolean }) | undefined {
     return this.#row(seq)
   }
@@ -165,38 +174,38 @@ export class OriginLog implements Dot {
     if (seq < this.floor || seq > this.seq) return undefined
     const purged = this.#purged.get(seq)
     if (purged !== undefined) return { ...purged, isPurged: true }
-    const at = seq - (this.seq - this.#waiting.length) - 1
-    const waiting = this.#waiting[at]
-    if (waiting !== undefined) return { place: this.#places[at] as number, body: waiting, isPurged: false }
-    const { first, bodies, places } = this.#leaving
-    const leaving = bodies[seq - first]
-    if (leaving !== undefined) return { place: places[seq - first] as number, body: leaving, isPurged: false }
-    const bytes = this.#home.rows.get(this.#logKey(seq))
+    const at = seq - (this.seq - this.#pending.length) - 1
+    const pending = this.#pending[at]
+    if (pending !== undefined) return { place: this.#places[at] as number, body: pending, isPurged: false }
+    const { first, bodies, places } = this.#outgoing
+    const outgoing = bodies[seq - first]
+    if (outgoing !== undefined) return { place: places[seq - first] as number, body: outgoing, isPurged: false }
+    const bytes = this.#history.rows.get(this.#logKey(seq))
     if (bytes === undefined) return undefined
     const reader = new Reader(bytes)
     const place = reader.uint()
-    const isPurged = bytes[reader.at] === purgedMark
+    const isPurged = bytes[reader.at] === purgedTag
     return { place, body: bytes.subarray(reader.at + (isPurged ? 1 : 0)), isPurged }
   }
 
-  /** Replaces a stored delta with its remains, which begin like the delta: with its time and link. */
-  purge(seq: number, left: Uint8Array): void {
+  /** Replaces a stored delta with its remainder, which must begin like the delta, with its time and chain hash. */
+  purge(seq: number, remainder: Uint8Array): void {
     const row = this.#row(seq)
     assert(row !== undefined && seq <= this.storedSeq, 'only what is in the store is purged')
-    this.#purged.set(seq, { place: row.place, body: left })
-    this.#leaving = noBatch
-    this.#asked = undefined
+    this.#purged.set(seq, { place: row.place, body: remainder })
+    this.#outgoing = noBatch
+    this.#lastLookup = undefined
     this.dirty = true
   }
 
-  /** May the log still have all that the first delta names as seen? */
+  /** Whether the log may still hold the full causal context of the first delta. */
   get hasFirstContext(): boolean {
     return this.floor === 1 && this.seq > 0 && !this.#isTrimmed
   }
 
   /**
-   * Removes from the first delta the dots that it names as seen, as far as the anchor has them too. Only a peer without this delta needs them there.
-   * Returns the freed bytes.
+   * Strips from the first delta's context the dots that the anchor also holds. Only a peer that is missing this delta
+   * needs them there. Returns the number of bytes freed.
    */
   dropFirstContext(): number {
     this.#isTrimmed = true
@@ -205,11 +214,11 @@ export class OriginLog implements Dot {
     if (row === undefined || row.isPurged || segment === undefined) return 0
     const delta = decodeDelta(this.origin, 1, row.body)
     const context = delta.context.filter(({ origin, seq }) => this.context.anchored(origin) !== seq)
-    // Remains with a clear would look like those of a purge.
+    // A remainder that contains a clear would be mistaken for the result of a purge.
     if (delta.clears.length > 0 || context.length === delta.context.length) return 0
-    const left = encodeDelta({ ...delta, context })
-    this.purge(1, left)
-    const freedBytes = row.body.length - left.length
+    const remainder = encodeDelta({ ...delta, context })
+    this.purge(1, remainder)
+    const freedBytes = row.body.length - remainder.length
     segment.bytes -= freedBytes
     this.bytes -= freedBytes
     if (this.#segments.length > 1) this.#closed.push(segment)
@@ -217,18 +226,18 @@ export class OriginLog implements Dot {
   }
 
   get storedSeq(): number {
-    return this.#storedBefore ?? this.seq - this.#waiting.length
+    return this.#storedBefore ?? this.seq - this.#pending.length
   }
 
-  /** The first bytes of the chain at a sequence; undefined where neither log nor trail reaches. */
+  /** Returns the truncated chain hash at a sequence number, or undefined if neither the log nor the trail covers it. */
   linkAt(seq: number): Uint8Array | undefined {
     if (seq === this.seq) return linkOf(this.chain).slice()
-    if (seq === 0) return linkOf(startChain(this.#home.name, this.#home.generation, this.origin)).slice()
+    if (seq === 0) return linkOf(startChain(this.#history.name, this.#history.generation, this.origin)).slice()
     const next = this.#row(seq + 1)
-    return next === undefined ? this.#linkOnTrail(seq) : linkIn(next.body)
+    return next === undefined ? this.#hashFromTrail(seq) : readChainHash(next.body)
   }
 
-  #linkOnTrail(seq: number): Uint8Array | undefined {
+  #hashFromTrail(seq: number): Uint8Array | undefined {
     if (seq + 1 >= this.floor) return undefined
     const { to, links } = this.#trail ?? this.#readTrail()
     const at = links.length - linkBytes * (to - seq + 1)
@@ -236,29 +245,32 @@ export class OriginLog implements Dot {
   }
 
   #readTrail(): Trail {
-    const bytes = this.#home.rows.get(this.#trailKey())
+    const bytes = this.#history.rows.get(this.#trailKey())
     if (bytes === undefined) return noTrail
     const reader = new Reader(bytes)
     return { to: reader.uint(), links: reader.bin() }
   }
 
-  /** Ends the origin here because of a fork. The link is copied, since it may be a view of a packet. */
+  /** Closes the origin because of a fork. The chain hash is copied, because it may be a view into a packet. */
   close(fork: Fork): void {
     this.fork = { ...fork, link: fork.link.slice() }
     this.#digestSeq = -1
     this.dirty = true
   }
 
-  /** Takes over another replica's position. Without `goesOn` it may belong to another history: nothing here stays durable. */
+  /**
+   * Takes over another replica's position. Unless `isPrefix` is set, it may belong to a different history, so nothing
+   * local counts as durable any more.
+   */
   adopt(
     { seq, time, context, fork, links }: Omit<Position, 'origin' | 'chain'>,
     chain: Chain,
     place: number,
-    goesOn: boolean,
+    isPrefix: boolean,
   ): void {
-    this.#asked = undefined
-    this.#storedBefore = goesOn ? this.storedSeq : 0
-    if (goesOn) this.context.raise(context)
+    this.#lastLookup = undefined
+    this.#storedBefore = isPrefix ? this.storedSeq : 0
+    if (isPrefix) this.context.raise(context)
     else {
       this.durableSeq = 0
       this.context.become(context)
@@ -266,17 +278,17 @@ export class OriginLog implements Dot {
     this.#digestSeq = -1
     this.fork = fork
     this.#trail = links === undefined ? noTrail : { to: seq - 1, links }
-    this.#trailTaken = false
-    this.#adoptionTaken = false
-    this.#doomed.push(...this.#segments)
+    this.#isTrailFlushed = false
+    this.#isNewHeadFlushed = false
+    this.#toDelete.push(...this.#segments)
     this.#segments = []
     this.#closed = []
     this.#purged.clear()
     this.#isTrimmed = false
-    this.#waiting.length = 0
+    this.#pending.length = 0
     this.#places.length = 0
-    this.#leaving = noBatch
-    this.#taken = 0
+    this.#outgoing = noBatch
+    this.#inFlight = 0
     this.bytes = 0
     this.seq = seq
     this.floor = seq + 1
@@ -294,7 +306,7 @@ export class OriginLog implements Dot {
   addDigest(into: Uint32Array): void {
     if (this.#digestSeq !== this.seq) {
       row.rewind()
-      row.raw(bytesOf(this.origin))
+      row.raw(originToBytes(this.origin))
       row.number(this.seq)
       for (const lane of this.chain) row.number(lane)
       if (this.fork !== undefined) row.number(1)
@@ -313,27 +325,27 @@ export class OriginLog implements Dot {
     this.floor = segment.last + 1
     this.bytes -= segment.bytes
     this.dirty = true
-    this.#asked = undefined
-    this.#doomed.push(segment)
+    this.#lastLookup = undefined
+    this.#toDelete.push(segment)
   }
 
   flush(sink: RowSink): void {
-    const { number: space } = this.#home
-    // Delete first: an origin that was set back may write the same keys again.
-    for (const segment of this.#doomed) {
+    const { number: space } = this.#history
+    // Delete first: an origin that was rolled back may write the same keys again.
+    for (const segment of this.#toDelete) {
       for (let seq = segment.first; seq <= segment.last; seq++) sink.del(this.#logKey(seq))
       sink.del(this.#segmentKey(segment.first))
     }
-    this.#doomed = []
+    this.#toDelete = []
     for (const [seq, { place, body }] of this.#purged) {
       this.#purging.push(seq)
       if (seq >= this.floor) this.#put(sink, seq, place, body, true)
     }
-    const first = this.seq - this.#waiting.length + 1
-    for (; this.#taken < this.#waiting.length; this.#taken++) {
-      const seq = first + this.#taken
+    const first = this.seq - this.#pending.length + 1
+    for (; this.#inFlight < this.#pending.length; this.#inFlight++) {
+      const seq = first + this.#inFlight
       if (seq < this.floor) continue
-      this.#put(sink, seq, this.#places[this.#taken] as number, this.#waiting[this.#taken] as Uint8Array, false)
+      this.#put(sink, seq, this.#places[this.#inFlight] as number, this.#pending[this.#inFlight] as Uint8Array, false)
     }
     for (const segment of this.#closed) {
       if (segment.last < this.floor) continue
@@ -349,21 +361,21 @@ export class OriginLog implements Dot {
     else sink.put(key, this.#encode())
     this.#flushTrail(sink)
     this.dirty = false
-    this.#adoptionTaken = this.#storedBefore !== undefined
+    this.#isNewHeadFlushed = this.#storedBefore !== undefined
   }
 
   #put(sink: RowSink, seq: number, place: number, body: Uint8Array, isPurged: boolean): void {
     row.rewind()
     row.number(place)
-    if (isPurged) row.byte(purgedMark)
+    if (isPurged) row.byte(purgedTag)
     row.raw(body)
     sink.put(this.#logKey(seq), views.first(row.bytes, row.at))
   }
 
   #flushTrail(sink: RowSink): void {
-    if (this.#trail === undefined || this.#trailTaken) return
+    if (this.#trail === undefined || this.#isTrailFlushed) return
     const { to, links } = this.#trail
-    this.#trailTaken = true
+    this.#isTrailFlushed = true
     const key = this.#trailKey()
     if (links.length === 0) return sink.del(key)
     row.rewind()
@@ -372,25 +384,25 @@ export class OriginLog implements Dot {
     sink.put(key, row.bytes.subarray(0, row.at))
   }
 
-  /** May the log be flushed again before its last flush is stored? Some changes need a batch of their own. */
+  /** Whether the log may be flushed again before its last flush is stored. Some changes need a batch of their own. */
   get isPlain(): boolean {
     return this.#storedBefore === undefined && this.#trail === undefined && this.#purged.size === 0
   }
 
-  /** The batch that `flush` filled when the log was at this sequence is on disk. */
+  /** Records that the batch that `flush` filled at sequence number `seq` is on disk. */
   stored(seq: number): void {
-    // Fewer deltas may be left, or none, if a head was adopted in the meantime.
-    const count = Math.min(this.#taken, Math.max(0, seq - (this.seq - this.#waiting.length)))
-    const first = this.seq - this.#waiting.length + 1
-    const batch = { first, bodies: this.#waiting.splice(0, count), places: this.#places.splice(0, count) }
-    this.#leaving = this.#home.keptFrom.has(this.origin) ? batch : noBatch
-    this.#taken -= count
+    // Fewer deltas may remain, or none, if `adopt` replaced the head in the meantime.
+    const count = Math.min(this.#inFlight, Math.max(0, seq - (this.seq - this.#pending.length)))
+    const first = this.seq - this.#pending.length + 1
+    const batch = { first, bodies: this.#pending.splice(0, count), places: this.#places.splice(0, count) }
+    this.#outgoing = this.#history.keptFrom.has(this.origin) ? batch : noBatch
+    this.#inFlight -= count
     for (const seq of this.#purging) this.#purged.delete(seq)
     this.#purging = []
-    if (this.#adoptionTaken) this.#storedBefore = undefined
-    this.#adoptionTaken = false
-    if (this.#trailTaken) this.#trail = undefined
-    this.#trailTaken = false
+    if (this.#isNewHeadFlushed) this.#storedBefore = undefined
+    this.#isNewHeadFlushed = false
+    if (this.#isTrailFlushed) this.#trail = undefined
+    this.#isTrailFlushed = false
   }
 
   #encode(): Uint8Array {
@@ -414,7 +426,7 @@ export class OriginLog implements Dot {
     return row.bytes.subarray(0, row.at)
   }
 
-  /** When the replica opens: the writer row, then its closed segments in order. */
+  /** Loads the writer row when the replica opens. Its closed segments follow in order, through `loadSegment`. */
   load(bytes: Uint8Array): void {
     const reader = new Reader(bytes)
     this.seq = reader.uint()
@@ -442,20 +454,20 @@ export class OriginLog implements Dot {
   }
 
   #logKey(seq: number): Uint8Array {
-    return keys.start(table.log).short(this.#home.number).ordered(this.number).ordered(seq).bytes
+    return keys.start(table.log).short(this.#history.number).ordered(this.number).ordered(seq).bytes
   }
 
   #trailKey(): Uint8Array {
-    return keys.start(table.trail).short(this.#home.number).ordered(this.number).bytes
+    return keys.start(table.trail).short(this.#history.number).ordered(this.number).bytes
   }
 
   #segmentKey(first: number): Uint8Array {
-    return keys.start(table.segment).short(this.#home.number).ordered(this.number).ordered(first).bytes
+    return keys.start(table.segment).short(this.#history.number).ordered(this.number).ordered(first).bytes
   }
 }
 
-/** Reads the link of a delta, which follows its time. */
-function linkIn(body: Uint8Array): Uint8Array {
+/** Reads the chain hash of an encoded delta, which follows its time. */
+function readChainHash(body: Uint8Array): Uint8Array {
   const reader = new Reader(body)
   reader.array()
   reader.uint()

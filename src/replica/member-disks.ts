@@ -1,10 +1,13 @@
-/** What members report to have on disk. Reports share memory: each costs only its difference from the previous report. */
+/**
+ * The durable version vectors that members report. Reports share structure, so each costs only its difference from the
+ * previous one.
+ */
 import { limits } from '../base/limits.ts'
 import type { OriginId, ReadonlyVector, Seen } from '../crdt/dot.ts'
 import type { NodeId } from '../wire/frame.ts'
 import { Context, type NumberedDot } from './context.ts'
 
-/** The parts of a vector that a comparison needs. */
+/** The subset of a version vector's interface that comparisons need. */
 export type StoredVector = Seen & Iterable<readonly [OriginId, number]>
 
 export class MemberDisks {
@@ -18,10 +21,10 @@ export class MemberDisks {
     // No space has this many origins, so a peer must have invented them. Drop all reports; honest members will repeat theirs.
     if (this.#origins.length > 2 * limits.frameOrigins) this.#clear()
     const before = this.#members.get(node)
-    const now = this.#shared(before ?? this.#latest, stored)
-    if (now === before) return false
-    this.#members.set(node, now)
-    this.#latest = now
+    const current = this.#toContext(before ?? this.#latest, stored)
+    if (current === before) return false
+    this.#members.set(node, current)
+    this.#latest = current
     return true
   }
 
@@ -50,19 +53,20 @@ export class MemberDisks {
     }
   }
 
-  /** The members among `nodes` that lack a part of `vector`. */
+  /** Returns the members of `nodes` that are missing part of `vector`. */
   behind(nodes: readonly NodeId[], vector: ReadonlyVector): readonly NodeId[] {
     if (nodes.length === 0) return nodes
-    const here = this.#shared(this.#latest, vector)
+    const local = this.#toContext(this.#latest, vector)
     return nodes.filter((node) => {
       const theirs = this.#members.get(node) ?? Context.none
-      // A member that has long been away lacks whole origins. The sizes show that without a comparison of each origin.
-      return theirs.size < here.size || theirs.changesTo(here).some(([number, seq]) => seq > theirs.get(number))
+      // A member that has long been unreachable is missing whole origins, which the sizes reveal without comparing each
+      // origin.
+      return theirs.size < local.size || theirs.changesTo(local).some(([number, seq]) => seq > theirs.get(number))
     })
   }
 
   /** The vector as a context that shares its structure with `base`, or `base` itself if they are equal. */
-  #shared(base: Context, vector: ReadonlyVector): Context {
+  #toContext(base: Context, vector: ReadonlyVector): Context {
     const changes: NumberedDot[] = []
     let common = 0
     for (const [origin, seq] of vector) {

@@ -1,16 +1,19 @@
-/** What types remember of an entry (see Cells.memo), and which cells changed since, so that they need not read all again. */
+/**
+ * Values that types memoize for an entry (see `Cells.memo`), and a record of which cells changed since, so that a type
+ * need not re-read every cell.
+ */
 import { appended, none } from '../base/short-lists.ts'
 import type { TypeId } from '../crdt/merge-cell.ts'
-import type { Remembered } from '../crdt/type.ts'
+import type { MemoValue } from '../crdt/type.ts'
 
 class Memo {
   readonly type: TypeId
-  readonly #changed: () => void
+  readonly #onChange: () => void
   #value: unknown = undefined
 
-  constructor(type: TypeId, changed: () => void) {
+  constructor(type: TypeId, onChange: () => void) {
     this.type = type
-    this.#changed = changed
+    this.#onChange = onChange
   }
 
   get value(): unknown {
@@ -18,11 +21,11 @@ class Memo {
   }
 
   set value(value: unknown) {
-    const before = this.#value as Remembered | undefined
+    const before = this.#value as MemoValue | undefined
     if (value === before) return
     this.#value = value
     before?.release?.()
-    this.#changed()
+    this.#onChange()
   }
 }
 
@@ -31,10 +34,14 @@ interface Change {
   readonly name: string
 }
 
-/** At least this many of the latest changes are kept. A guess: the writes to one entry in one turn of the event loop. */
-const knownChanges = 128
-/** One more change is kept for each of these many bytes of the entry, as reading it again costs more. A guess. */
-const bytesAChange = 1024
+/**
+ * Minimum number of recent changes retained. Untuned; meant to cover the writes to one entry in one event loop tick.
+ */
+const minRetainedChanges = 128
+/**
+ * One more change is retained per this many bytes of the entry, because larger entries cost more to re-read. Untuned.
+ */
+const bytesPerChange = 1024
 
 export class Memos {
   readonly #weigh: () => void
@@ -50,7 +57,7 @@ export class Memos {
 
   get weight(): number {
     let weight = 0
-    for (const { value } of this.#memos) weight += (value as Remembered | undefined)?.weight ?? 0
+    for (const { value } of this.#memos) weight += (value as MemoValue | undefined)?.weight ?? 0
     return weight
   }
 
@@ -67,10 +74,10 @@ export class Memos {
 
   changed(version: number, name: string, weighed: number): void {
     this.#changes = appended(this.#changes, { version, name })
-    const known = knownChanges + Math.floor(weighed / bytesAChange)
-    if (this.#changes.length <= 2 * known) return
+    const retained = minRetainedChanges + Math.floor(weighed / bytesPerChange)
+    if (this.#changes.length <= 2 * retained) return
     // Drop only the older half, so that a reader that follows every write never misses a change.
-    const last = this.#changes.length - known - 1
+    const last = this.#changes.length - retained - 1
     this.#from = (this.#changes[last] as Change).version
     this.#changes = this.#changes.slice(last + 1)
   }

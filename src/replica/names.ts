@@ -1,9 +1,9 @@
-/** Small numbers that stand for origins and agents in the rows of this node. They are never reused. */
+/** Interns origins and agents as small integers for use in this node's rows. Numbers are never reused. */
 import { toHex } from '../base/bytes.ts'
 import { assert } from '../base/assert.ts'
 import type { RowSink } from '../base/rows.ts'
-import { bytesOf, originId, type OriginId } from '../crdt/dot.ts'
-import { intact } from './damage.ts'
+import { originToBytes, originId, type OriginId } from '../crdt/dot.ts'
+import { assertIntact } from './damage.ts'
 import { KeyWriter } from './row-keys.ts'
 
 const keys = new KeyWriter()
@@ -51,7 +51,7 @@ export class Names<Name extends string> {
 
   nameOf(number: number): Name {
     const name = this.#names[number]
-    intact(name !== undefined, 'a number has no name')
+    assertIntact(name !== undefined, 'a number has no name')
     return name
   }
 
@@ -63,7 +63,7 @@ export class Names<Name extends string> {
 }
 
 export function encodeOrigin(origin: OriginId): Uint8Array {
-  return bytesOf(origin)
+  return originToBytes(origin)
 }
 
 export function decodeOrigin(bytes: Uint8Array): OriginId {

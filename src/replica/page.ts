@@ -1,12 +1,12 @@
 /**
- * Live cells in memory, in the format of a row: the cells of an entry, or of one of its chunks. Cells are sorted by name, and
- * the siblings of a cell from oldest to newest. Each change builds new bytes. Sibling objects are created on request.
+ * Live cells in memory, in row format: the cells of an entry or of one of its chunks. Cells are sorted by name, and the
+ * siblings of a cell from oldest to newest. The bytes are copy-on-write, and sibling objects are created on demand.
  *
- * So an entry in memory takes little more than its row, writing the row encodes nothing again, and the objects made for a
- * reader are short-lived garbage.
+ * An entry in memory therefore takes little more space than its row, writing the row requires no encoding, and the
+ * objects created for a reader are short-lived.
  *
  *   cell     type, path (one value), count, siblings
- *   count    of the siblings; negative if their expiries follow, which is rare
+ *   count    number of siblings; negative if they carry expiries, which is rare
  *   sibling  origin number, sequence, time, agent number, expiry if the count is negative, value
  */
 import { assert } from '../base/assert.ts'
@@ -18,13 +18,13 @@ import type { Sibling, TypeId } from '../crdt/merge-cell.ts'
 import type { OriginId } from '../crdt/dot.ts'
 import type { Names } from './names.ts'
 
-/** On disk, origins and agents are numbers. */
-export interface Numbers {
+/** The tables that map origins and agents to the numbers used on disk. */
+export interface NameTables {
   readonly origins: Names<OriginId>
   readonly agents: Names<string>
 }
 
-/** A sibling with its cell's name: type and path, see cellKey. Its value is a part of bytes that never change. */
+/** A sibling together with its cell's name (type and path; see `cellKey`). Its value is a view into immutable bytes. */
 export class StoredSibling implements Sibling {
   readonly name: string
   readonly origin: OriginId
@@ -37,7 +37,7 @@ export class StoredSibling implements Sibling {
   readonly #to: number
   #value: Uint8Array | undefined = undefined
 
-  constructor(name: string, reader: Reader, { origins, agents }: Numbers, isExpiring: boolean) {
+  constructor(name: string, reader: Reader, { origins, agents }: NameTables, isExpiring: boolean) {
     this.name = name
     this.origin = origins.nameOf(reader.uint())
     this.seq = reader.uint()
@@ -55,49 +55,53 @@ export class StoredSibling implements Sibling {
 }
 
 /**
- * Short pages are written side by side into slabs, since a buffer of its own would weigh more than such a page. A page that
- * outlives its neighbours keeps the whole slab alive. So slabs are small, and longer pages stay out of them. Pages that are
- * being written have slabs of their own: a new entry is written cell by cell, and each write leaves an old page behind. All
- * old pages are garbage after the next batch, so their slabs are large, which is cheaper. The figures are guesses.
+ * Short pages are packed into slabs, because a separate buffer would weigh more than the page. A page that outlives its
+ * neighbours keeps the whole slab alive, so slabs are small and longer pages stay out of them. Pages under construction
+ * use separate slabs: a new entry is written cell by cell, and each write leaves an obsolete page behind. All obsolete
+ * pages are garbage after the next batch, so these slabs are large, which is cheaper. The sizes are untuned.
  */
 const slabBytes = 4096
 const shortBytes = 1024
-const fresh = new Writer()
-const settled = new Writer(slabBytes)
+const scratchSlab = new Writer()
+const longLivedSlab = new Writer(slabBytes)
 /** Makes a separate buffer for each page. */
-const alone = new Writer(0)
+const unpooled = new Writer(0)
 
-function roomFor(sizeBytes: number, slab: Writer): Writer {
-  const writer = sizeBytes > shortBytes ? alone : slab
+function allocate(sizeBytes: number, slab: Writer): Writer {
+  const writer = sizeBytes > shortBytes ? unpooled : slab
   writer.begin()
   writer.reserve(sizeBytes)
   return writer
 }
-const nothing: Uint8Array = new Uint8Array(0)
+const emptyBytes: Uint8Array = new Uint8Array(0)
 const noTypes: readonly TypeId[] = []
 /** One shared list for each type: nearly every entry has just one. */
 const onlyType: (readonly TypeId[])[] = []
 
-/** An upper bound on the numbers of a sibling, and on a cell's type, count and path header. */
+/** Upper bound on the encoded size of a sibling's numbers, and of a cell's type, count and path header. */
 const numbersBytes = 40
 
-// Results of `seek`: where a cell is, or where it would be inserted. Then the siblings of the last cell that was looked at.
+// Outputs of `#seek`: the bounds of a cell, or its insertion point. The last two describe the siblings of the cell
+// examined last.
 let cellFrom = 0
 let cellTo = 0
 let siblingsAt = 0
 let siblingCount = 0
 
-/** The last cell that was read: applying a write reads it again. It stays valid for the same bytes, which never change. */
-let readIn = nothing
-let readFrom = 0
-let readTo = 0
-let readName = ''
-let readCellFrom = 0
-let readCellTo = 0
-let read: readonly StoredSibling[] = none
+/**
+ * Caches the last cell read, because applying a write reads it again. The cache stays valid for the same bytes, which
+ * are immutable.
+ */
+let cachedBytes = emptyBytes
+let cachedFrom = 0
+let cachedTo = 0
+let cachedName = ''
+let cachedCellFrom = 0
+let cachedCellTo = 0
+let cachedSiblings: readonly StoredSibling[] = none
 
 export class CellPage {
-  #bytes = nothing
+  #bytes = emptyBytes
   #from = 0
   #to = 0
   /** The position of the last written cell. Writes in name order continue from there. */
@@ -119,16 +123,16 @@ export class CellPage {
     this.#written = 0
   }
 
-  /** Copies the page's bytes to a slab for long-lived pages. This frees the buffer that they came in. */
+  /** Copies the page into a slab for long-lived pages, which releases its previous buffer. */
   settle(bytes: Uint8Array = this.bytes): void {
     if (bytes.length > shortBytes) return
-    const into = roomFor(bytes.length, settled)
+    const into = allocate(bytes.length, longLivedSlab)
     into.raw(bytes)
     this.#take(into)
   }
 
   join(next: CellPage): void {
-    const into = roomFor(this.sizeBytes + next.sizeBytes, fresh)
+    const into = allocate(this.sizeBytes + next.sizeBytes, scratchSlab)
     into.rawPart(this.#bytes, this.#from, this.#to)
     into.rawPart(next.#bytes, next.#from, next.#to)
     this.#take(into)
@@ -147,7 +151,7 @@ export class CellPage {
     return cellEnd(this.#bytes, this.#from) === this.#to && Math.abs(siblingCount) === 1
   }
 
-  /** Is there a cell of this name? Sets `cellFrom` and `cellTo` to its place, or to where it would be inserted. */
+  /** Reports whether the cell exists. Sets `cellFrom` and `cellTo` to its bounds, or to its insertion point. */
   #seek(name: string, from: number = this.#written): boolean {
     const bytes = this.#bytes
     const to = this.#to
@@ -172,54 +176,54 @@ export class CellPage {
   }
 
   has(name: string): boolean {
-    return this.#isRead(name) ? read.length > 0 : this.#seek(name)
+    return this.#isCached(name) ? cachedSiblings.length > 0 : this.#seek(name)
   }
 
-  cell(name: string, numbers: Numbers): readonly StoredSibling[] {
-    if (this.#isRead(name)) return read
+  cell(name: string, numbers: NameTables): readonly StoredSibling[] {
+    if (this.#isCached(name)) return cachedSiblings
     return this.#remember(name, this.#seek(name) ? readSiblings(this.#bytes, name, numbers) : none)
   }
 
   #remember(name: string, siblings: readonly StoredSibling[]): readonly StoredSibling[] {
-    readIn = this.#bytes
-    readFrom = this.#from
-    readTo = this.#to
-    readName = name
-    readCellFrom = cellFrom
-    readCellTo = cellTo
-    read = siblings
+    cachedBytes = this.#bytes
+    cachedFrom = this.#from
+    cachedTo = this.#to
+    cachedName = name
+    cachedCellFrom = cellFrom
+    cachedCellTo = cellTo
+    cachedSiblings = siblings
     return siblings
   }
 
-  #isRead(name: string): boolean {
-    return readIn === this.#bytes && readFrom === this.#from && readTo === this.#to && readName === name
+  #isCached(name: string): boolean {
+    return cachedBytes === this.#bytes && cachedFrom === this.#from && cachedTo === this.#to && cachedName === name
   }
 
   /** Replaces the siblings of a cell. They must be in order. */
-  setCell(name: string, siblings: readonly Sibling[], numbers: Numbers): void {
-    const isRead = this.#isRead(name)
-    if (!isRead) this.#seek(name)
-    const from = isRead ? readCellFrom : cellFrom
-    const to = isRead ? readCellTo : cellTo
-    const left = this.sizeBytes - (to - from)
-    if (siblings.length === 0 && 2 * left > this.#bytes.length && (from === this.#from || to === this.#to)) {
-      // A cell at either end is cut off by moving the page's bounds, as long as that keeps little garbage alive.
+  setCell(name: string, siblings: readonly Sibling[], numbers: NameTables): void {
+    const isCached = this.#isCached(name)
+    if (!isCached) this.#seek(name)
+    const from = isCached ? cachedCellFrom : cellFrom
+    const to = isCached ? cachedCellTo : cellTo
+    const remainingBytes = this.sizeBytes - (to - from)
+    if (siblings.length === 0 && 2 * remainingBytes > this.#bytes.length && (from === this.#from || to === this.#to)) {
+      // Remove a cell at either end by moving the page's bounds, as long as that keeps little garbage alive.
       if (from === this.#from) this.#from = to
       else this.#to = from
       this.#written = this.#from
       return
     }
-    let need = this.sizeBytes + name.length + numbersBytes
-    for (const { value } of siblings) need += value.length + numbersBytes
-    if (from === this.#to && siblings.length > 0 && this.#isNewest(need)) {
-      fresh.begin()
-      writeSiblings(fresh, name, siblings, numbers)
-      assert(this.#bytes === fresh.bytes, 'there was room for the cell')
-      this.#to = fresh.at
+    let neededBytes = this.sizeBytes + name.length + numbersBytes
+    for (const { value } of siblings) neededBytes += value.length + numbersBytes
+    if (from === this.#to && siblings.length > 0 && this.#canGrowInPlace(neededBytes)) {
+      scratchSlab.begin()
+      writeSiblings(scratchSlab, name, siblings, numbers)
+      assert(this.#bytes === scratchSlab.bytes, 'there was room for the cell')
+      this.#to = scratchSlab.at
       this.#written = from
-      return fresh.close()
+      return scratchSlab.close()
     }
-    const into = roomFor(need, fresh)
+    const into = allocate(neededBytes, scratchSlab)
     into.rawPart(this.#bytes, this.#from, from)
     if (siblings.length > 0) writeSiblings(into, name, siblings, numbers)
     into.rawPart(this.#bytes, to, this.#to)
@@ -228,15 +232,18 @@ export class CellPage {
     if (siblings.length > 0) this.#written += before
   }
 
-  /** Is this page the last in its buffer, with room to grow? A new entry is written cell by cell. */
-  #isNewest(needBytes: number): boolean {
-    if (this.#bytes !== fresh.bytes || this.#to !== fresh.start) return false
-    return needBytes <= shortBytes && this.#from + needBytes <= fresh.bytes.length
+  /**
+   * Reports whether this page is the last in its slab and can grow in place, as it can when a new entry is written cell
+   * by cell.
+   */
+  #canGrowInPlace(needBytes: number): boolean {
+    if (this.#bytes !== scratchSlab.bytes || this.#to !== scratchSlab.start) return false
+    return needBytes <= shortBytes && this.#from + needBytes <= scratchSlab.bytes.length
   }
 
-  /** All cells in order, starting from a name. A name restricts them to its type. */
-  from(name: string, numbers: Numbers): (readonly StoredSibling[])[] {
-    let found: (readonly StoredSibling[])[] = none
+  /** Returns the cells in order, starting at `name`. A non-empty name also restricts them to its type. */
+  from(name: string, numbers: NameTables): (readonly StoredSibling[])[] {
+    let cells: (readonly StoredSibling[])[] = none
     if (name !== '') this.#seek(name)
     const bytes = this.#bytes
     for (let at = name === '' ? this.#from : cellFrom; at < this.#to; at = cellTo) {
@@ -244,9 +251,9 @@ export class CellPage {
       if (name !== '' && next.charCodeAt(0) !== name.charCodeAt(0)) break
       cellFrom = at
       cellTo = cellEnd(bytes, at)
-      found = appended(found, this.#remember(next, readSiblings(bytes, next, numbers)))
+      cells = appended(cells, this.#remember(next, readSiblings(bytes, next, numbers)))
     }
-    return found
+    return cells
   }
 
   cellTypes(): readonly TypeId[] {
@@ -267,7 +274,10 @@ export class CellPage {
     return names
   }
 
-  /** Where to split a large page: before its last cell if that was just written, since lists grow there; else in the middle. */
+  /**
+   * Chooses where to split a large page: before its last cell if that was just written, because lists grow there, and
+   * otherwise in the middle.
+   */
   middle(written: string): string | undefined {
     const bytes = this.#bytes
     if (this.#seek(written) && cellTo === this.#to && cellFrom > this.#from) return written
@@ -339,18 +349,23 @@ function comparePath(bytes: Uint8Array, from: number, to: number, name: string):
   return to - from - (name.length - 1)
 }
 
-/** The siblings of the last cell that was looked at. */
-function readSiblings(bytes: Uint8Array, name: string, numbers: Numbers): StoredSibling[] {
-  let found: StoredSibling[] = none
+/** Decodes the siblings of the cell examined last. */
+function readSiblings(bytes: Uint8Array, name: string, numbers: NameTables): StoredSibling[] {
+  let siblings: StoredSibling[] = none
   const reader = new Reader(bytes, siblingsAt)
   const isExpiring = siblingCount < 0
   for (let left = Math.abs(siblingCount); left > 0; left--) {
-    found = appended(found, new StoredSibling(name, reader, numbers, isExpiring))
+    siblings = appended(siblings, new StoredSibling(name, reader, numbers, isExpiring))
   }
-  return found
+  return siblings
 }
 
-function writeSiblings(into: Writer, name: string, siblings: readonly Sibling[], { origins, agents }: Numbers): void {
+function writeSiblings(
+  into: Writer,
+  name: string,
+  siblings: readonly Sibling[],
+  { origins, agents }: NameTables,
+): void {
   into.number(name.charCodeAt(0))
   into.rawBinary(name, 1)
   let isExpiring = false

@@ -3,7 +3,7 @@ import { MapRows, commit, faults, openReplica } from '../../test/support/replica
 import { deltaAt, ruleView, sawUpTo } from '../conflicts/rules/space-view.ts'
 import { register } from '../crdt/types/register.ts'
 import type { TypeOperation } from '../crdt/type.ts'
-import { missing } from './catch-up.ts'
+import { missingDeltas } from './catch-up.ts'
 
 test('[R7] the names of earlier writers leave a full log before any change does', () => {
   const nowMs = 1_800_000_000_000
@@ -40,5 +40,5 @@ test('[R7] the names of earlier writers leave a full log before any change does'
   const seen = [1, 2].map((seq) => first && sawUpTo(ruleView(again), { origin: replica.origin, seq }, first))
   expect(seen).toEqual([1, 2])
   // A new replica gets the cells instead.
-  expect(missing(again, new Map(), 1e9).below).toBe(true)
+  expect(missingDeltas(again, new Map(), 1e9).below).toBe(true)
 })

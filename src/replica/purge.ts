@@ -1,8 +1,8 @@
 /**
- * Purging removes from this node all values that covered deltas wrote to some entries. Replicated state changes only through an
- * ordinary delta, which deletes the live cells and records the purge. The values must also leave this node's log. The log still
- * has to prove its chain of hashes, and for that the links are enough, so a remainder of each affected delta stays. See
- * docs/internals/decisions/purge.md.
+ * A purge erases from this node all values that the covered deltas wrote to a set of entries. Replicated state changes
+ * only through an ordinary delta, which deletes the live cells and records the purge. The values must also be erased
+ * from this node's log. The log must still prove its hash chain, for which the chain hashes suffice, so a redacted
+ * remainder of each affected delta stays. See docs/internals/decisions/purge.md.
  */
 import { decodeDelta, encodeDelta, type Delta } from '../crdt/delta.ts'
 import type { Dot } from '../crdt/dot.ts'
@@ -11,7 +11,10 @@ import { purgeKey, purgeType, type Purge } from './purge-record.ts'
 import type { Committed, Replica, WriteOptions } from './replica.ts'
 import type { Space } from './space.ts'
 
-/** Bytes of deltas examined in one step, and the added cost of each delta in bytes. Guesses: some milliseconds. */
+/**
+ * Bytes of deltas examined per step, and the fixed cost of each delta in bytes. Untuned; a step takes a few
+ * milliseconds.
+ */
 const stepBytes = 131_072
 const deltaWeight = 512
 
@@ -27,14 +30,14 @@ export function beginPurge(
 ): Committed<undefined> {
   return replica.transact(space, options, (change) => {
     const keys = [key, ...others]
-    for (const one of keys) change.delete(space.entry(one), typeOf)
-    const said = { keys, upTo: space.vector }
-    change.run(space.entry(purgeKey(key)), purgeType, purgeType.operations['begin'] as Operation, said)
+    for (const entryKey of keys) change.delete(space.entry(entryKey), typeOf)
+    const args = { keys, upTo: space.vector }
+    change.run(space.entry(purgeKey(key)), purgeType, purgeType.operations['begin'] as Operation, args)
     return undefined
   })
 }
 
-export function purgesDone(
+export function recordPurgesDone(
   replica: Replica,
   space: Space,
   node: string,
@@ -49,7 +52,9 @@ export function purgesDone(
   })
 }
 
-/** Removes the values from the log. Yields the changed deltas of each step, so that others can run. */
+/**
+ * Erases the values from the log. After each step, yields the number of deltas rewritten, so that other work can run.
+ */
 export function* purgeLog(space: Space, { keys, upTo }: Purge): Generator<number, void, void> {
   const purged = new Set(keys)
   for (const log of space.logs.values()) {
@@ -79,11 +84,11 @@ export function* purgeLog(space: Space, { keys, upTo }: Purge): Generator<number
 function remainder(delta: Delta, purged: ReadonlySet<string>): Uint8Array {
   const touched = new Set(delta.writes.filter(({ key }) => purged.has(key)).map(({ key }) => key))
   const clears = delta.clears.filter(({ key }) => !touched.has(key))
-  const left = {
+  const redacted = {
     ...delta,
     reason: undefined,
     clears: [...clears, ...Array.from(touched, (key) => ({ key, type: 0, keep: [] }))],
     writes: delta.writes.filter(({ key }) => !purged.has(key)),
   }
-  return encodeDelta(left).slice()
+  return encodeDelta(redacted).slice()
 }

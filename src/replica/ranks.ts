@@ -1,7 +1,7 @@
 /** The origins of a space in sorted order. Replicas that know the same origins give them the same ranks. */
 import { Writer } from '../base/msgpack.ts'
 import { writeOrigin, type OriginId, type ReadonlyVector } from '../crdt/dot.ts'
-import { namedBytes } from '../wire/brief.ts'
+import { encodedOriginBytes } from '../wire/brief.ts'
 
 export class Ranks {
   readonly #vector: ReadonlyVector
@@ -22,7 +22,7 @@ export class Ranks {
   /** The names of all origins, concatenated as deltas encode them. */
   get names(): Uint8Array {
     if (this.#names === undefined) {
-      const writer = new Writer(namedBytes * this.#list.length)
+      const writer = new Writer(encodedOriginBytes * this.#list.length)
       for (const origin of this.#list) writeOrigin(writer, origin)
       this.#names = writer.bytes
     }
@@ -46,7 +46,7 @@ export class Ranks {
     return this.#list[rank]
   }
 
-  /** Are the origins the same as at the last call? A new origin may be news to peers too. */
+  /** Reports whether the origins are unchanged since the last call. Peers may not know a new origin yet. */
   areAsBefore(): boolean {
     const before = this.#before
     this.#before = this.#list

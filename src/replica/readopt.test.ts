@@ -4,10 +4,10 @@ import { limits } from '../base/limits.ts'
 import { originId, type Dot } from '../crdt/dot.ts'
 import { register } from '../crdt/types/register.ts'
 import { set } from '../crdt/types/set.ts'
-import { Buckets, Staging } from './adoption.ts'
-import { readopt } from './readopt.ts'
+import { LeafRanges, SnapshotStaging } from './adoption.ts'
+import { recoverFromFork } from './readopt.ts'
 import { localKey } from './row-keys.ts'
-import type { Received, Replica } from './replica.ts'
+import type { ReceiveOutcome, Replica } from './replica.ts'
 import { MapRows, commit, openReplica } from '../../test/support/replica/rows.test-kit.ts'
 
 const nowMs = 1_800_000_000_000
@@ -21,7 +21,7 @@ function put(replica: Replica, value: unknown): Dot {
   return dot as Dot
 }
 
-function give(dot: Dot, from: Replica, ...others: readonly Replica[]): Received[] {
+function give(dot: Dot, from: Replica, ...others: readonly Replica[]): ReceiveOutcome[] {
   const body = from.open('s').logs.get(dot.origin)?.entry(dot.seq)?.body as Uint8Array
   return others.map((replica) => replica.receive(replica.open('s'), dot, body.slice(), nowMs))
 }
@@ -40,11 +40,11 @@ test('[R18] nothing remains of a longer losing history: neither its context nor 
   const space = here.open('s')
   commit(here, new MapRows())
   expect(space.history.durableVector().get(stays.origin)).toBe(1)
-  space.staging = new Staging(space.number)
-  readopt(
+  space.staging = new SnapshotStaging(space.number)
+  recoverFromFork(
     here,
     space,
-    { positions, buckets: new Buckets(new Uint8Array(0)), lastKeys: [], keys: new Set(['k']) },
+    { positions, buckets: new LeafRanges(new Uint8Array(0)), lastKeys: [], keys: new Set(['k']) },
     nowMs,
   )
   expect(space.logs.get(stays.origin)?.seq).toBe(2)
@@ -87,11 +87,11 @@ function rescued(steps: readonly (readonly string[])[], waitingBytes: number, or
   there.close(there.open('s'), stays.origin, { seq: 1, at: 1, link }, nowMs)
   const { positions } = there.open('s').state()
   const space = here.open('s')
-  space.staging = new Staging(space.number)
-  const snapshot = { positions, buckets: new Buckets(new Uint8Array(0)), lastKeys: [], keys: new Set(['names']) }
+  space.staging = new SnapshotStaging(space.number)
+  const snapshot = { positions, buckets: new LeafRanges(new Uint8Array(0)), lastKeys: [], keys: new Set(['names']) }
   here.keep(localKey('waits'), new Uint8Array(waitingBytes))
   for (let at = 0; at < origins; at++) space.vector.set(originId(at.toString(16).padStart(32, 'f')), 1)
-  readopt(here, space, snapshot, nowMs)
+  recoverFromFork(here, space, snapshot, nowMs)
   return set.read(space.entry('names').cells(set.id)).value.length
 }
 

@@ -6,8 +6,8 @@ import { decodeDelta, encodeDelta, linkTo, type CellWrite, type Delta } from '..
 import type { Dot, OriginId } from '../crdt/dot.ts'
 import { set } from '../crdt/types/set.ts'
 import { register } from '../crdt/types/register.ts'
-import { missing } from './catch-up.ts'
-import type { Received, Replica } from './replica.ts'
+import { missingDeltas } from './catch-up.ts'
+import type { ReceiveOutcome, Replica } from './replica.ts'
 import type { Space } from './space.ts'
 import { MapRows, bodyOf, commit, faults, openReplica } from '../../test/support/replica/rows.test-kit.ts'
 
@@ -23,7 +23,7 @@ function put(replica: Replica, space: Space, key: string, value: unknown): Dot {
   return dot
 }
 
-function give(from: Space, to: Replica, into: Space, dot: Dot): Received {
+function give(from: Space, to: Replica, into: Space, dot: Dot): ReceiveOutcome {
   return to.receive(into, dot, bodyOf(from, dot.origin, dot.seq), nowMs)
 }
 
@@ -123,7 +123,7 @@ test('[C4.7] a later delta was applied over a gap, or twice by two routes (Autom
   expect(give(x, two, y, dots[2] as Dot)).toBe('held')
   expect([y.vector.size, value(y, 'k')]).toEqual([0, undefined])
   // A request meanwhile starts at the gap, and brings the waiting delta again.
-  for (const { origin, seq, bodies } of missing(x, y.vector, 1e9).runs) {
+  for (const { origin, seq, bodies } of missingDeltas(x, y.vector, 1e9).runs) {
     const received = bodies.map((body, at) => two.receive(y, { origin, seq: seq + at }, body, nowMs))
     expect(received).toEqual(['applied', 'applied', 'known'])
   }
@@ -137,7 +137,7 @@ test('[C4.19] one lost message let a cloud of dots grow without end, and peers w
   for (const dot of dots.slice(1)) give(x, two, y, dot)
   expect(y.waiting.size).toBe(limits.waitingDeltas)
   expect([y.vector.size, y.history.contextDigest()]).toEqual([0, digest])
-  expect(missing(y, new Map(), 1e9).runs).toEqual([])
+  expect(missingDeltas(y, new Map(), 1e9).runs).toEqual([])
   give(x, two, y, dots[0] as Dot)
   expect([...y.vector]).toEqual([[one.origin, limits.waitingDeltas + 1]])
 })
@@ -263,7 +263,7 @@ describe('reports to peers', () => {
       const three = openReplica(new MapRows(), 'cccccccccccccccc')
       const z = three.open('s')
       for (let more = true, rounds = 0; more; rounds++) {
-        const part = missing(x, z.vector, maxBytes)
+        const part = missingDeltas(x, z.vector, maxBytes)
         expect(part.below).toBe(false)
         for (const { origin, seq, bodies } of part.runs) {
           for (const [at, body] of bodies.entries()) {
@@ -291,7 +291,7 @@ describe('reports to peers', () => {
     const theirs = new Map<OriginId, number>()
     let pieces = 0
     for (let more = true; more; pieces++) {
-      const part = missing(space, theirs, 5000)
+      const part = missingDeltas(space, theirs, 5000)
       for (const { origin, seq, bodies } of part.runs) theirs.set(origin, seq + bodies.length - 1)
       more = part.more
     }
@@ -307,8 +307,8 @@ describe('reports to peers', () => {
     for (let i = 0; i < 600; i++) put(replica, space, 'k', i)
     commit(replica, rows)
     replica.prune(nowMs, { keepMs: 0, keepBytes: 0 })
-    expect(missing(space, new Map(), 1e9)).toEqual({ runs: [], sizeBytes: 0, more: false, below: true })
-    expect(missing(space, space.vector, 1e9).below).toBe(false)
+    expect(missingDeltas(space, new Map(), 1e9)).toEqual({ runs: [], sizeBytes: 0, more: false, below: true })
+    expect(missingDeltas(space, space.vector, 1e9).below).toBe(false)
   })
 })
 
@@ -324,7 +324,7 @@ test('[R14] deltas that the types write themselves are never void', () => {
       change.run(space.entry('s'), set, random.chance(0.6) ? add : remove, { values: [random.below(5)] }),
     )
     const [from, to, into] = random.chance(0.5) ? ([x, two, y] as const) : ([y, one, x] as const)
-    for (const { origin, seq, bodies } of missing(from, into.vector, 1e9).runs) {
+    for (const { origin, seq, bodies } of missingDeltas(from, into.vector, 1e9).runs) {
       for (const [at, body] of bodies.entries()) to.receive(into, { origin, seq: seq + at }, body, nowMs)
     }
   }

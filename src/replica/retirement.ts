@@ -1,7 +1,7 @@
 /**
- * Which earlier incarnations of this node are retired: they will never write again, so their budget rights can be taken over. An
- * incarnation is retired once this node has all of it on disk. If the store was never put back since, that is certain. Otherwise
- * every roster member has to have just as much.
+ * Decides which earlier epochs of this node are retired. A retired epoch will never write again, so its budget rights
+ * can be taken over. An epoch is retired once this node has all its deltas on disk. That is certain if the store has
+ * not been restored from a copy since. Otherwise, every roster member must have exactly as many of them.
  */
 import { equalBytes } from '../base/bytes.ts'
 import { nodeOf, type OriginId } from '../crdt/dot.ts'
@@ -12,7 +12,7 @@ import type { Space } from './space.ts'
 export class Retirement {
   readonly #replica: Replica
   readonly #config: ReplicaConfig
-  #isNoted = false
+  #isRecorded = false
 
   constructor(replica: Replica, config: ReplicaConfig) {
     this.#replica = replica
@@ -20,41 +20,50 @@ export class Retirement {
   }
 
   isRetired(space: Space, origin: OriginId): boolean {
-    const { cut, origin: present } = this.#replica
-    if (origin === present || nodeOf(origin) !== this.#config.node) return false
+    const { cut, origin: current } = this.#replica
+    if (origin === current || nodeOf(origin) !== this.#config.node) return false
     const log = space.logs.get(origin)
     const seq = log?.seq ?? 0
-    return (log?.storedSeq ?? 0) === seq && (this.#isWhole(origin) || cut.endsAt(space.id, origin, seq))
+    return (log?.storedSeq ?? 0) === seq && (this.#isComplete(origin) || cut.endsAt(space.id, origin, seq))
   }
 
-  /** Does the store surely have all that this earlier incarnation wrote? */
-  #isWhole(origin: OriginId): boolean {
+  /** Reports whether the store is certain to have everything that this earlier epoch wrote. */
+  #isComplete(origin: OriginId): boolean {
     const { continuity, rows } = this.#config
-    const noted = rows.get(noteKey(origin))
-    return continuity !== undefined && noted !== undefined && equalBytes(noted, continuity)
+    const recorded = rows.get(continuityKey(origin))
+    return continuity !== undefined && recorded !== undefined && equalBytes(recorded, continuity)
   }
 
-  /** Notes in which stretch of the store the present incarnation writes. Call this before its first write to a budget is stored. */
+  /**
+   * Records the store's continuity id for the current epoch. Must be called before the epoch's first budget write is
+   * stored.
+   */
   note(): void {
     const { continuity } = this.#config
-    if (this.#isNoted || continuity === undefined) return
-    this.#isNoted = true
-    this.#replica.keep(noteKey(this.#replica.origin), continuity)
+    if (this.#isRecorded || continuity === undefined) return
+    this.#isRecorded = true
+    this.#replica.keep(continuityKey(this.#replica.origin), continuity)
   }
 
-  /** Nobody has ever written under that incarnation, and nobody will. But peers have heard of it, and may give it budget rights. */
+  /**
+   * Records an epoch that has never written and never will. Peers have heard of it, however, and may transfer budget
+   * rights to it.
+   */
   unused(origin: OriginId): void {
     const { continuity } = this.#config
-    if (continuity !== undefined) this.#replica.keep(noteKey(origin), continuity)
+    if (continuity !== undefined) this.#replica.keep(continuityKey(origin), continuity)
   }
 
-  /** The present incarnation ends, but a copy of the memory may go on writing under it. */
-  forget(present: OriginId): void {
-    if (this.#isNoted) this.#replica.keep(noteKey(present), undefined)
-    this.#isNoted = false
+  /**
+   * Discards the record of the current epoch when it ends, because a copy of this node's memory may keep writing under
+   * it.
+   */
+  forget(current: OriginId): void {
+    if (this.#isRecorded) this.#replica.keep(continuityKey(current), undefined)
+    this.#isRecorded = false
   }
 }
 
-function noteKey(origin: OriginId): Uint8Array {
+function continuityKey(origin: OriginId): Uint8Array {
   return localKey(`continuity/${origin}`)
 }

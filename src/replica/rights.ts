@@ -1,38 +1,47 @@
-/** Which peers a node asks for budget rights, and how much they give. Rights move only by a transfer from their owner. */
+/**
+ * Rebalances escrow rights: decides which peers a node asks for budget rights, and how much a peer gives. Rights move
+ * only through a transfer by their owner.
+ */
 import { SkeinError } from '../base/errors.ts'
 import { nodeOf, type OriginId } from '../crdt/dot.ts'
 import type { Arguments } from '../crdt/types/arguments.ts'
 import { budget } from '../crdt/types/budget.ts'
-import { bookOf, heldBy, reservationEnd, sumsOf } from '../crdt/types/budget-book.ts'
-import { operationCalled } from '../crdt/types/all-types.ts'
+import { decodeLedger, ownReservations, reservationEnd, sumsOf } from '../crdt/types/budget-book.ts'
+import { requireOperation } from '../crdt/types/all-types.ts'
 import type { NodeId } from '../wire/frame.ts'
 import type { Replica } from './replica.ts'
 import type { Space } from './space.ts'
 
-/** Ask when less than a quarter of the share is left, so that the answer comes before it runs out. From the design. */
-const lowPart = 4
+/**
+ * Request rights when less than a quarter of the share is left, so that the response arrives before they run out. From
+ * the design.
+ */
+const lowWaterDivisor = 4
 
-interface Wish {
+interface RebalancePlan {
   readonly mine: number
   /** The amount that this node wants to hold. */
   readonly level: number
-  /** The amount that a failed spending needs, if the reachable holders have that much; otherwise 0. */
+  /** The amount that a failed spend needs, if the reachable holders can cover it; otherwise 0. */
   readonly needed: number
   /** Nodes that have rights and can be asked, the richest first. */
   readonly holders: readonly { readonly node: NodeId; readonly rights: number }[]
 }
 
-/** The rights to request: an even share once this node has little left of it, or enough to spend `needed`. Undefined if there is no need. */
-export function wishOf(
+/**
+ * Computes the rights to request: an even share once this node is running low, or enough to spend `needed`. Returns
+ * undefined if no request is needed.
+ */
+export function rightsToRequest(
   space: Space,
   key: string,
   me: OriginId,
   needed: number,
   others: { readonly count: number; mayAsk(node: NodeId): boolean },
-): Wish | undefined {
-  // To read a budget with thousands of reservations takes milliseconds.
+): RebalancePlan | undefined {
+  // Return early, because reading a budget with thousands of reservations takes milliseconds.
   if (others.count === 0) return undefined
-  const { granted, revoked, spent, held, rights } = sumsOf(bookOf(space.entry(key).cells(budget.id)))
+  const { granted, revoked, spent, held, rights } = sumsOf(decodeLedger(space.entry(key).cells(budget.id)))
   const byNode = new Map<NodeId, number>()
   for (const [origin, amount] of rights) {
     const node = nodeOf(origin) as NodeId
@@ -45,53 +54,68 @@ export function wishOf(
   const holders = all
     .filter(({ node }) => others.mayAsk(node))
     .sort((a, b) => b.rights - a.rights || (a.node < b.node ? -1 : 1))
-  const within = holders.reduce((sum, holder) => sum + holder.rights, Math.max(mine, 0))
-  const reachable = needed <= within ? needed : 0
+  const available = holders.reduce((sum, holder) => sum + holder.rights, Math.max(mine, 0))
+  const reachable = needed <= available ? needed : 0
   const level = Math.max(share, reachable)
-  if (holders.length === 0 || level - mine < 1 || (mine >= reachable && mine >= share / lowPart)) return undefined
+  if (holders.length === 0 || level - mine < 1 || (mine >= reachable && mine >= share / lowWaterDivisor))
+    return undefined
   return { mine, level, needed: reachable, holders }
 }
 
-/** Transfers the requested amount, or what exceeds `kept`, and returns it. Rights from before a restart count too. */
-export function give(
+/**
+ * Transfers the requested amount, limited to what exceeds `amountToKeep`, and returns the amount transferred. Rights from
+ * before a restart count too.
+ */
+export function transferRights(
   replica: Replica,
   space: Space,
-  ask: { readonly key: string; readonly to: OriginId; readonly amount: number },
-  kept: number,
+  request: { readonly key: string; readonly to: OriginId; readonly amount: number },
+  amountToKeep: number,
   nowMs: number,
 ): number {
-  const { rights } = sumsOf(bookOf(space.entry(ask.key).cells(budget.id)))
+  const { rights } = sumsOf(decodeLedger(space.entry(request.key).cells(budget.id)))
   const ofNode = [...rights].filter(([origin]) => nodeOf(origin) === nodeOf(replica.origin))
   const all = ofNode.reduce((sum, [, amount]) => sum + Number(amount), 0)
-  for (const here of new Set([all, Number(rights.get(replica.origin) ?? 0n)])) {
-    const amount = Math.min(ask.amount, here - kept)
-    if (amount >= 1 && isDone(replica, space, ask.key, 'transfer', { to: ask.to, amount }, nowMs)) return amount
+  for (const available of new Set([all, Number(rights.get(replica.origin) ?? 0n)])) {
+    const amount = Math.min(request.amount, available - amountToKeep)
+    if (amount >= 1 && tryOperation(replica, space, request.key, 'transfer', { to: request.to, amount }, nowMs))
+      return amount
   }
   return 0
 }
 
 /**
- * Gives back the reservations of this node whose time is over. Returns when to look again, in wall milliseconds; Infinity if
- * no reservation has an end.
+ * Refunds this node's expired reservations. Returns the wall time of the next check in milliseconds, or Infinity if no
+ * reservation expires.
  */
 export function refundExpired(replica: Replica, space: Space, key: string, nowMs: number): number {
   let nextMs = Infinity
-  const book = bookOf(space.entry(key).cells(budget.id))
-  for (const [origin, account] of book.accounts) {
+  const ledger = decodeLedger(space.entry(key).cells(budget.id))
+  for (const [origin, account] of ledger.accounts) {
     if (account.held.endsMs === Infinity || nodeOf(origin) !== nodeOf(replica.origin)) continue
-    for (const id of heldBy(book, origin, account).keys()) {
+    for (const id of ownReservations(ledger, origin, account).keys()) {
       const endMs = reservationEnd(id)
       // A reservation from before a restart may have to wait until it is taken over.
-      const isBack = endMs <= replica.wall.now(nowMs) && isDone(replica, space, key, 'refund', { id }, nowMs)
-      if (!isBack) nextMs = Math.min(nextMs, endMs)
+      const isRefunded = endMs <= replica.wall.now(nowMs) && tryOperation(replica, space, key, 'refund', { id }, nowMs)
+      if (!isRefunded) nextMs = Math.min(nextMs, endMs)
     }
   }
   return nextMs
 }
 
-/** Runs an operation on a budget for the node itself. Returns false if it was refused and nothing has changed. */
-function isDone(replica: Replica, space: Space, key: string, name: string, args: Arguments, nowMs: number): boolean {
-  const operation = operationCalled(budget, name)
+/**
+ * Runs a budget operation on behalf of the node itself. Returns false if it was rejected, in which case nothing has
+ * changed.
+ */
+function tryOperation(
+  replica: Replica,
+  space: Space,
+  key: string,
+  name: string,
+  args: Arguments,
+  nowMs: number,
+): boolean {
+  const operation = requireOperation(budget, name)
   const reason = name === 'refund' ? 'reservation expired' : 'budget rights'
   try {
     replica.transact(space, { nowMs, agent: 'skein', reason }, (change) =>

@@ -1,25 +1,25 @@
 /**
- * The keys of all rows. A key is a table byte, then for rows of a space its local number, then the rest. Local numbers identify
- * spaces, origins and agents on disk only, and never leave the node.
+ * The key layout of all rows. A key is a table byte, then the space's local number for rows that belong to a space,
+ * then the rest. Local numbers identify spaces, origins and agents on disk only, and never leave the node.
  *
  * | table | rest of the key | value |
  * | --- | --- | --- |
- * | meta | name | see replica.ts |
+ * | meta | name | see `src/node/storage/node-of-store.ts` |
  * | origin, agent | number | the name that the number identifies |
- * | space | number | name, generation, root, counters |
+ * | space | number | name, generation, Merkle root, counters |
  * | entry | space, key | cells, or the directory of their chunks |
  * | chunk | space, key length, key, chunk number | cells |
  * | context | space, number | a context that others build on; see anchors.ts |
  * | writer | space, origin number | sequence, chain, log floor, context |
- * | log | space, origin number, sequence | place in local order, delta |
- * | segment | space, origin number, first sequence | facts about 256 deltas that pruning uses |
+ * | log | space, origin number, sequence | position in the local apply order, delta |
+ * | segment | space, origin number, first sequence | summary of 256 deltas, for pruning |
  * | leaf | space, leaf number | count and sum |
- * | expiry | space, time, key length, key, cell, origin number, sequence | nothing |
- * | adoption | space, part | a snapshot of another replica that is being adopted; see adoption.ts |
+ * | expiry | space, time, key length, key, cell, origin number, sequence | empty |
+ * | adoption | space, part | state of a snapshot transfer or merge; see adoption.ts |
  * | staged | space, 0, chunk number | a chunk of the snapshot's cells |
- * | staged | space, 1, key | nothing: the entry has merged its part of the snapshot |
- * | evidence | space, number | deltas that version 0.2 kept after a fork; they are removed at the next start |
- * | local | name | data that a driver keeps on this node only, in the same batch as the related change |
+ * | staged | space, 1, key | empty; marks an entry as merged with the snapshot |
+ * | evidence | space, number | deltas that version 0.2 kept after a fork; removed at the next start |
+ * | local | name | node-local data of a driver, written in the same batch as the related change |
  * | trail | space, origin number | chain hashes from before the log; see log.ts |
  * | index | space, index number, row | a secondary index; see secondary-index.ts |
  */
@@ -77,7 +77,7 @@ export const tablesOfSpace: readonly number[] = [
 const encoder = new TextEncoder()
 
 /** Space numbers from here on take six bytes of a row key; lower ones take one or two. */
-const longFrom = 0x7fff
+const minLongNumber = 0x7fff
 
 /** Cached views of the start of a reused buffer: creating a typed array costs more than copying a short row. */
 export class Views {
@@ -106,17 +106,17 @@ export class KeyWriter {
     return this
   }
 
-  /** A space's number in as few bytes as possible. Byte order is numeric order. */
+  /** Appends a space number in as few bytes as possible, preserving numeric order. */
   short(value: number): this {
     const bytes = this.#bytes
-    if (value >= longFrom) {
+    if (value >= minLongNumber) {
       for (const byte of [0xff, 0xff, value >>> 24, value >>> 16, value >>> 8]) bytes[this.#at++] = byte
     } else if (value >= 0x80) bytes[this.#at++] = 0x80 | (value >> 8)
     bytes[this.#at++] = value & 0xff
     return this
   }
 
-  /** A number whose byte order is its numeric order: a length byte, then big-endian. */
+  /** Appends a number in an order-preserving encoding: a length byte, then big-endian bytes. */
   ordered(value: number): this {
     const bytes = this.#bytes
     let size = 1
@@ -199,7 +199,7 @@ export function spaceNumberOf(rowKey: Uint8Array): { value: number; next: number
   const first = rowKey[1] as number
   if (first < 0x80) return { value: first, next: 2 }
   const value = ((first & 0x7f) << 8) | (rowKey[2] as number)
-  if (value < longFrom) return { value, next: 3 }
+  if (value < minLongNumber) return { value, next: 3 }
   return { value: new DataView(rowKey.buffer, rowKey.byteOffset).getUint32(3), next: 7 }
 }
 

@@ -3,7 +3,7 @@ import { MapRows, commit, openReplica } from '../../test/support/replica/rows.te
 import { buildIndexes } from '../../packages/testing/sim/indexes.ts'
 import { prng } from '../base/prng.ts'
 import type { Value } from '../base/value.ts'
-import { operationCalled, typeOf } from '../crdt/types/all-types.ts'
+import { requireOperation, typeOf } from '../crdt/types/all-types.ts'
 import { register } from '../crdt/types/register.ts'
 import { encodeIndexValue } from './index-value.ts'
 import type { Replica } from './replica.ts'
@@ -52,7 +52,7 @@ class Node {
   write(key: string, value: Value | undefined): void {
     this.replica.transact(this.space, { nowMs: 1, agent: 'a', reason: undefined }, (change) => {
       if (value === undefined) change.delete(this.space.entry(key), typeOf)
-      else change.run(this.space.entry(key), register, operationCalled(register, 'set'), { value })
+      else change.run(this.space.entry(key), register, requireOperation(register, 'set'), { value })
     })
   }
 

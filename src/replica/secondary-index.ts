@@ -18,7 +18,7 @@ import type { RowRange, RowReader, RowSink } from '../base/rows.ts'
 import { none } from '../base/short-lists.ts'
 import type { Value } from '../base/value.ts'
 import type { Entry } from '../crdt/change.ts'
-import { intact } from './damage.ts'
+import { assertIntact } from './damage.ts'
 import { encodeIndexValue } from './index-value.ts'
 import { KeyWriter, prefixRange, table } from './row-keys.ts'
 
@@ -80,11 +80,11 @@ export function indexKey(space: number, index: number): Uint8Array {
 export class SecondaryIndex {
   readonly number: number
   readonly definition: IndexDefinition
-  /** Every entry is indexed. Until then lookups return only some of the postings, all of them valid. */
+  /** Whether every entry has been indexed. Until then, lookups return a subset of the postings, all of them valid. */
   isBuilt = false
   readonly #prefix: string
   readonly #rows: RowReader
-  /** Rows that the store may lack, by the rest of their keys: one map per batch, the collecting batch first. */
+  /** Rows that may not be in the store yet, by key suffix. There is one map per batch, with the open batch first. */
   readonly #unstored = [new Map<string, Uint8Array | undefined>()]
 
   constructor(space: number, number: number, definition: IndexDefinition, rows: RowReader) {
@@ -150,7 +150,7 @@ export class SecondaryIndex {
 
   #unlink(value: string, posting: Posting, amount: bigint): void {
     const [count, sum, first] = this.#head(value)
-    intact(count > 0, 'a posting of an index has no head row')
+    assertIntact(count > 0, 'a posting of an index has no head row')
     const [previous, next] = this.#links(value, posting)
     if (previous !== null) this.#write(postingRow(value, previous), [this.#links(value, previous)[0], next])
     if (next !== null) this.#write(postingRow(value, next), [previous, this.#links(value, next)[1]])
@@ -165,7 +165,7 @@ export class SecondaryIndex {
 
   #links(value: string, posting: Posting): Links {
     const links = this.#read(postingRow(value, posting))
-    intact(links !== undefined, 'a posting of an index has no row')
+    assertIntact(links !== undefined, 'a posting of an index has no row')
     return links as unknown as Links
   }
 
@@ -192,7 +192,7 @@ export class SecondaryIndex {
     this.#unstored.unshift(new Map())
   }
 
-  /** The oldest batch that this index was flushed into is in the store. */
+  /** Reports that the oldest batch this index was flushed into is stored. */
   stored(): void {
     this.#unstored.pop()
   }

@@ -1,7 +1,7 @@
 import type { RowReader } from '../base/rows.ts'
-import type { Numbers } from './page.ts'
+import type { NameTables } from './page.ts'
 
-export interface SpaceFacts {
+export interface SpaceIdentity {
   /** Identifies the space in the rows of this node. */
   readonly number: number
   readonly name: string
@@ -9,6 +9,6 @@ export interface SpaceFacts {
 }
 
 /** What all parts of a space need to read and write their rows. */
-export interface SpaceBase extends SpaceFacts, Numbers {
+export interface SpaceBase extends SpaceIdentity, NameTables {
   readonly rows: RowReader
 }

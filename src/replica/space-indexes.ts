@@ -1,13 +1,13 @@
 /**
- * The secondary indexes of one space. Every change of a cell updates them, in the batch of the entry. A catalog row
- * lists them with the progress of their scans, and with the Merkle root of the space: if the root differs when the
- * indexes are defined, a version without indexes has written in between, and they are rebuilt.
+ * The secondary indexes of one space. Every cell change updates them, in the same batch as the entry. A catalog row
+ * lists them with the progress of their scans, and records the Merkle root of the space. If the root differs when the
+ * indexes are defined, a version without index support has written in the meantime, and they are rebuilt.
  *
- * The driver does what needs a range scan: see `nextScan` and `obsolete`.
+ * Work that needs a range scan is left to the driver; see `nextScan` and `obsolete`.
  */
 import { equalBytes } from '../base/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
-import { encodeValue, valueIn } from '../base/msgpack.ts'
+import { encodeValue, tryDecodeValue } from '../base/msgpack.ts'
 import type { RowRange, RowSink } from '../base/rows.ts'
 import { none } from '../base/short-lists.ts'
 import type { StoredEntry } from './entry.ts'
@@ -27,7 +27,7 @@ export interface IndexObserver {
   built(index: SecondaryIndex): void
   /** There is work for the driver. */
   scanNeeded(): void
-  /** The observer has not processed all calls yet. If the node stops now, all entries are scanned again. */
+  /** Whether the observer has unprocessed calls. If the node stops in this state, all entries are scanned again. */
   readonly hasBacklog: boolean
 }
 
@@ -66,7 +66,7 @@ export class SpaceIndexes {
   #hasCatalog = false
   readonly #changed = new Map<StoredEntry, ChangedEntry>()
   /** The indexes of each batch that is not stored yet, oldest first. */
-  readonly #taken: (readonly SecondaryIndex[])[] = []
+  readonly #inFlight: (readonly SecondaryIndex[])[] = []
 
   constructor(space: Space) {
     this.#space = space
@@ -77,8 +77,9 @@ export class SpaceIndexes {
   }
 
   /**
-   * Sets the indexes of the space. Those that exist are kept, new ones are built, and the others are dropped. After a
-   * start, call this before the space changes; otherwise all are rebuilt. `isEmpty`: the space has only system entries.
+   * Sets the indexes of the space: existing ones are kept, new ones are built, and the rest are dropped. After startup,
+   * call this before the space changes, or all indexes are rebuilt. `isEmpty` means that the space has only system
+   * entries.
    */
   define(definitions: readonly IndexDefinition[], observer: IndexObserver, isEmpty: boolean): void {
     if (this.#observer === undefined) this.#load(definitions)
@@ -93,7 +94,7 @@ export class SpaceIndexes {
   #load(definitions: readonly IndexDefinition[]): void {
     const { rows, number: space } = this.#space
     const row = rows.get(indexKey(space, 0))
-    const catalog = row && valueIn(row)
+    const catalog = row && tryDecodeValue(row)
     if (!Array.isArray(catalog)) return
     const [root, nextNumber, dropped, items] = catalog as unknown as Catalog
     const isCurrent = equalBytes(root, this.#root())
@@ -132,7 +133,7 @@ export class SpaceIndexes {
     this.#space.touch()
   }
 
-  /** Discards all indexes and builds them again, because their rows or those of the entries are damaged. */
+  /** Discards and rebuilds all indexes, because index rows or entry rows are corrupt. */
   rebuild(): void {
     if (this.#indexes.length === 0) return
     for (const index of this.#indexes) this.#drop(index)
@@ -166,7 +167,9 @@ export class SpaceIndexes {
     this.#changed.clear()
   }
 
-  /** Runs work that reads indexes. If it meets a damaged row, they are rebuilt and the result is undefined. */
+  /**
+   * Runs work that reads indexes. If it encounters a corrupt row, the indexes are rebuilt and the result is undefined.
+   */
   guarded<T>(work: () => T): T | undefined {
     try {
       return work()
@@ -225,8 +228,8 @@ export class SpaceIndexes {
   }
 
   /**
-   * The rows of a dropped index, if there is one. Once the present batch is stored, the driver removes them, and then
-   * calls `removed`.
+   * Returns the row range of a dropped index, if there is one. Once the current batch is stored, the driver deletes the
+   * rows and then calls `removed`.
    */
   obsolete(): { readonly rows: RowRange; removed(): void } | undefined {
     const [number] = this.#dropped
@@ -239,7 +242,7 @@ export class SpaceIndexes {
   }
 
   flush(sink: RowSink): void {
-    this.#taken.push(this.#indexes)
+    this.#inFlight.push(this.#indexes)
     if (!this.#hasCatalog) return
     for (const index of this.#indexes) index.flush(sink)
     const items = this.#indexes.map((index): CatalogItem => {
@@ -253,7 +256,7 @@ export class SpaceIndexes {
   }
 
   stored(): void {
-    for (const index of this.#taken.shift() ?? none) index.stored()
+    for (const index of this.#inFlight.shift() ?? none) index.stored()
   }
 }
 

@@ -13,14 +13,14 @@ export interface SpaceObserver {
   merged?(entry: MergedEntry): void
   /** `merged` is called for entries whose keys begin with this. Without it, for all. */
   readonly mergedPrefix?: string
-  /** A snapshot changed an entry of the system. */
+  /** A snapshot changed a system entry. */
   mergedSystem?(key: string): void
 }
 
 export interface MergedEntry {
   readonly key: string
   readonly cells: readonly MergedCell[]
-  /** The vectors of both sides at that time. */
+  /** The version vectors of both sides at the time of the merge. */
   readonly ownVector: ReadonlyVector
   readonly theirVector: Seen
 }

@@ -4,14 +4,14 @@ import { toHex } from '../base/bytes.ts'
 import { limits } from '../base/limits.ts'
 import { Reader, Writer } from '../base/msgpack.ts'
 import type { RowReader, RowSink } from '../base/rows.ts'
-import { appended, inOrder, none } from '../base/short-lists.ts'
+import { appended, sortShortList, none } from '../base/short-lists.ts'
 import { cellKey } from '../crdt/change.ts'
 import { compareSiblings, hasDot, noSiblings, sameDot } from '../crdt/merge-cell.ts'
 import type { Sibling, Siblings, TypeId } from '../crdt/merge-cell.ts'
-import { advanceChain, voidBecause, type CellWrite, type Delta } from '../crdt/delta.ts'
+import { advanceChain, voidReason, type CellWrite, type Delta } from '../crdt/delta.ts'
 import { covers, type OriginId, type ReadonlyVector, type Seen, type Vector } from '../crdt/dot.ts'
-import { Adoption, Staging, adoptionPart } from './adoption.ts'
-import type { CellsOfEntry, Imprint, MergeRule, SpaceState, AdoptionSeal } from './adoption.ts'
+import { SnapshotMerge, SnapshotStaging, snapshotMergePart } from './adoption.ts'
+import type { EntryCells, PendingCheckpoint, MergeRule, SpaceState, SnapshotCommit } from './adoption.ts'
 import type { EntryCache } from './cache.ts'
 import { writeDeletion, type SpaceDeletion } from './deletions.ts'
 import { Entries } from './entries.ts'
@@ -24,29 +24,29 @@ import type { SpaceId } from '../wire/frame.ts'
 import type { OriginLog, Position } from './log.ts'
 import type { Names } from './names.ts'
 import { KeyWriter, table } from './row-keys.ts'
-import type { SpaceBase, SpaceFacts } from './space-base.ts'
+import type { SpaceBase, SpaceIdentity } from './space-base.ts'
 import { SpaceIndexes } from './space-indexes.ts'
 import type { MergedCell, SpaceObserver } from './space-observer.ts'
 import { isSystemKey } from './system-keys.ts'
-import { Tree, digest, leafCount, writeSum, type Sum } from './tree.ts'
-import { WaitingRoom, type Room } from './waiting.ts'
+import { MerkleTree, digestSibling, leafCount, writeSum, type Sum } from './tree.ts'
+import { CausalBuffer, type BufferUsage } from './waiting.ts'
 
-/** What the spaces of a replica share. */
-export interface SpaceHome {
+/** State shared by all spaces of a replica. */
+export interface SpaceDeps {
   readonly rows: RowReader
   readonly origins: Names<OriginId>
   readonly agents: Names<string>
   readonly cache: EntryCache
-  readonly room: Room
+  readonly room: BufferUsage
   /** Spaces with changes to write. */
   readonly dirty: Set<Space>
   /** The batch that collects the current changes. */
   batch: number
-  /** When to look for expired cells next, in corrected wall time. Right after opening, at once. */
+  /** When to check for expired cells next, in corrected wall time. The first check is due immediately after opening. */
   nextExpiry: number
 }
 
-export interface Correction {
+export interface LeafCorrection {
   readonly leaf: number
   readonly by: Sum
 }
@@ -66,66 +66,71 @@ export class Space implements SpaceBase {
   readonly vector: Vector
   readonly logs: ReadonlyMap<OriginId, OriginLog>
   readonly entries: Entries
-  readonly tree: Tree
+  readonly tree: MerkleTree
   readonly expiries: Expiries
   readonly indexes: SpaceIndexes = new SpaceIndexes(this)
-  /** Deltas that arrived before what they depend on. */
-  readonly waiting: WaitingRoom
-  /** Nodes that said that they hold the space. A deletion is accepted from these, and from nodes that wrote to it. */
+  /** The causal buffer: deltas that arrived before their dependencies. */
+  readonly waiting: CausalBuffer
+  /** Nodes that reported replicating the space. A deletion is accepted from these, and from nodes that wrote to it. */
   readonly holders: Set<string> = new Set()
   deleted = false
   deletion: SpaceDeletion | undefined = undefined
   observer: SpaceObserver = {}
-  /** The vector of a snapshot that is being fetched. Deltas that it covers are not applied: the snapshot contains them. */
+  /**
+   * The version vector of a snapshot that is being fetched. Deltas that it covers are not applied, because the snapshot
+   * contains them.
+   */
   target: ReadonlyVector | undefined = undefined
   /** Stored chunks of a snapshot that is being fetched. */
-  staging: Staging | undefined = undefined
-  /** An adopted snapshot that is not merged into all entries yet. */
-  adoption: Adoption | undefined = undefined
+  staging: SnapshotStaging | undefined = undefined
+  /** A committed snapshot that has not been merged into all entries yet. */
+  adoption: SnapshotMerge | undefined = undefined
   /** Set by a reader of the rows. The next flush fills in the state that belongs to the rows it writes. */
-  imprint: Imprint | undefined = undefined
-  /** Staged chunks that were given up. Their rows are deleted with the next flush. */
-  #abandoned: Staging[] = []
-  #finished: Adoption | undefined
+  imprint: PendingCheckpoint | undefined = undefined
+  /** Abandoned staged chunks, whose rows are deleted with the next flush. */
+  #abandoned: SnapshotStaging[] = []
+  #finished: SnapshotMerge | undefined
   /** The logs of each batch that is not stored yet, oldest first. */
-  readonly #taken: ReturnType<History['flush']>[] = []
-  readonly #home: SpaceHome
+  readonly #inFlight: ReturnType<History['flush']>[] = []
+  readonly #deps: SpaceDeps
 
-  constructor(home: SpaceHome, { number, name, generation }: SpaceFacts) {
-    this.#home = home
+  constructor(deps: SpaceDeps, { number, name, generation }: SpaceIdentity) {
+    this.#deps = deps
     this.number = number
     this.name = name
     this.generation = generation
-    this.rows = home.rows
-    this.origins = home.origins
-    this.agents = home.agents
+    this.rows = deps.rows
+    this.origins = deps.origins
+    this.agents = deps.agents
     this.id = spaceIdOf(name, generation)
     this.history = new History(this)
     this.vector = this.history.vector
     this.logs = this.history.logs
-    this.tree = new Tree(number, home.rows)
-    this.entries = new Entries(this, home.cache, this.tree)
+    this.tree = new MerkleTree(number, deps.rows)
+    this.entries = new Entries(this, deps.cache, this.tree)
     this.expiries = new Expiries(number)
-    this.waiting = new WaitingRoom(home.room)
+    this.waiting = new CausalBuffer(deps.room)
   }
 
-  /** The entry with everything that is known here, including its part of a snapshot that is being merged. */
+  /** Returns an entry, after merging in its cells from any snapshot merge in progress. */
   entry(key: string): StoredEntry {
     const entry = this.entries.get(key)
     if (this.adoption !== undefined && entry.adoption !== this.adoption) this.adoption.take(entry)
     return entry
   }
 
-  /** Could the entry hold a cell? False is certain, and cheaper than reading the entry. */
+  /**
+   * Reports whether the entry may hold a cell. There are no false negatives, and it is cheaper than reading the entry.
+   */
   mayHold(key: string): boolean {
     return this.adoption !== undefined || this.entries.mayHold(key)
   }
 
-  /** Reads every row that applying this delta will need. If one is damaged, this throws before anything changes. */
+  /** Reads every row that applying this delta will need, so that a corrupt row throws before anything changes. */
   prepare(delta: Delta): void {
     for (const { key, type } of delta.clears) {
       const entry = this.entry(key)
-      for (const _ of entry.cellsFrom(allOf(type))) continue
+      for (const _ of entry.cellsFrom(clearStartName(type))) continue
       this.tree.touch(entry.leaf)
     }
     for (const { key, type, path } of delta.writes) {
@@ -140,7 +145,7 @@ export class Space implements SpaceBase {
     const { origin, seq } = delta
     const log = this.history.log(origin)
     assert(seq === log.seq + 1, 'deltas of an origin are applied in order, once')
-    const fault = voidBecause(delta, log.context)
+    const fault = voidReason(delta, log.context)
     assert(fault === undefined || !own, 'what is written here speaks of what was seen here')
     advanceChain(log.chain, body)
     if (fault === undefined) {
@@ -168,10 +173,10 @@ export class Space implements SpaceBase {
     for (const { key, type, keep } of clears) {
       const entry = this.entry(key)
       const wasEmpty = entry.empty
-      for (const sibling of entry.siblings(allOf(type))) {
+      for (const sibling of entry.siblings(clearStartName(type))) {
         const { name } = sibling
-        const isConcerned = sibling.origin === origin ? sibling.seq < seq : isSeen(sibling)
-        if (!isConcerned || hasDot(keep, sibling)) continue
+        const wasSeen = sibling.origin === origin ? sibling.seq < seq : isSeen(sibling)
+        if (!wasSeen || hasDot(keep, sibling)) continue
         this.#remove(entry, name, sibling)
         this.observer.cleared?.(key, sibling)
         entry.set(
@@ -197,7 +202,7 @@ export class Space implements SpaceBase {
       const sibling = { origin, seq, time, agent, expires, value }
       this.#add(entry, name, sibling)
       after = appended(after, sibling)
-      inOrder(after, compareSiblings)
+      sortShortList(after, compareSiblings)
     }
     entry.set(name, after)
     return before
@@ -206,31 +211,37 @@ export class Space implements SpaceBase {
   #add(entry: StoredEntry, name: string, sibling: Sibling): void {
     const { key, leaf } = entry
     this.indexes.cellChanging(entry, name)
-    digest(key, name, sibling)
+    digestSibling(key, name, sibling)
     this.tree.add(leaf)
     if (sibling.expires !== 0 && this.expiries.add(key, name, sibling)) {
-      this.#home.nextExpiry = Math.min(this.#home.nextExpiry, sibling.expires)
+      this.#deps.nextExpiry = Math.min(this.#deps.nextExpiry, sibling.expires)
     }
   }
 
   #remove(entry: StoredEntry, name: string, sibling: Sibling): void {
     const { key, leaf } = entry
     this.indexes.cellChanging(entry, name)
-    digest(key, name, sibling)
+    digestSibling(key, name, sibling)
     this.tree.subtract(leaf)
     if (sibling.expires !== 0) this.expiries.remove(key, name, sibling)
   }
 
-  /** While catching up, the contents do not match the vector, so this replica must not claim to equal another. */
+  /**
+   * Whether a snapshot is being fetched or merged. The contents then do not match the version vector, so this replica
+   * must not claim to equal another.
+   */
   get catchingUp(): boolean {
     return this.target !== undefined || this.adoption !== undefined
   }
 
   touch(): void {
-    this.#home.dirty.add(this)
+    this.#deps.dirty.add(this)
   }
 
-  /** Records a holder. If the list is full, only the first message of a link adds one, in place of the oldest. */
+  /**
+   * Records a node that replicates the space. If the set is full, only the first message on a link can add one,
+   * evicting the oldest.
+   */
   heldBy(node: string, isFirst: boolean): void {
     const { holders } = this
     if (holders.has(node)) return
@@ -245,7 +256,7 @@ export class Space implements SpaceBase {
     this.touch()
   }
 
-  /** Everything that another replica needs in order to adopt this space as it is now. */
+  /** Returns everything another replica needs to merge a snapshot of the space's current state. */
   state(): SpaceState {
     const { history, tree } = this
     const context = history.contextDigest()
@@ -253,7 +264,7 @@ export class Space implements SpaceBase {
   }
 
   /** Merges an entry with another replica's copy. Does all reads before the first change. Returns whether anything changed. */
-  mergeEntry(entry: StoredEntry, theirs: CellsOfEntry, merge: MergeRule): boolean {
+  mergeEntry(entry: StoredEntry, theirs: EntryCells, merge: MergeRule): boolean {
     const names = new Set(entry.siblings().map(({ name }) => name))
     for (const name of theirs.keys()) names.add(name)
     this.tree.touch(entry.leaf)
@@ -274,39 +285,42 @@ export class Space implements SpaceBase {
       for (const sibling of merged) if (!before.includes(sibling)) this.#add(entry, name, sibling)
       entry.set(name, merged)
     }
-    if (hasChanged) this.entries.changed(entry, wasEmpty, this.#home.batch)
+    if (hasChanged) this.entries.changed(entry, wasEmpty, this.#deps.batch)
     this.indexes.update()
     if (hasChanged && isSystemKey(entry.key)) observer.mergedSystem?.(entry.key)
     if (cells !== undefined && joins !== undefined) observer.merged?.({ key: entry.key, cells, ...joins })
     return hasChanged
   }
 
-  /** Compares the tree with the sums of a scan, while the whole space is in the store. Stops using the entries in memory. */
-  corrections(leafOfRows: (leaf: number) => Sum): Correction[] {
-    const found: Correction[] = []
+  /**
+   * Compares the Merkle tree with the leaf sums from a scan, and discards the in-memory entries. The whole space must
+   * be in the store.
+   */
+  corrections(leafOfRows: (leaf: number) => Sum): LeafCorrection[] {
+    const corrections: LeafCorrection[] = []
     for (let leaf = 0; leaf < leafCount; leaf++) {
       const before = this.tree.leaf(leaf)
       const by = leafOfRows(leaf).map((lane, at) => lane - (before[at] as number))
-      if (by.some((lane) => lane !== 0)) found.push({ leaf, by })
+      if (by.some((lane) => lane !== 0)) corrections.push({ leaf, by })
     }
     this.entries.distrust()
     this.tree.distrust()
-    return found
+    return corrections
   }
 
-  /** Makes the tree agree with the rows. Changes that both took since the scan are kept. */
-  correct(corrections: readonly Correction[], entries: number): void {
+  /** Corrects the Merkle tree to match the rows. Changes applied to both since the scan are preserved. */
+  correct(corrections: readonly LeafCorrection[], entries: number): void {
     for (const { leaf, by } of corrections) this.tree.shift(leaf, by)
     this.entries.count += entries
     if (corrections.length > 0) this.indexes.rebuild()
   }
 
-  seal(seal: AdoptionSeal, positions: Iterable<Position>): void {
+  seal(commit: SnapshotCommit, positions: Iterable<Position>): void {
     assert(this.adoption === undefined, 'one snapshot is folded in at a time')
-    assert(this.staging?.storedCount === seal.lastKeys.length, 'the sealed snapshot is in the store')
+    assert(this.staging?.storedCount === commit.lastKeys.length, 'the sealed snapshot is in the store')
     this.staging = undefined
     this.history.raise(positions)
-    this.adoption = new Adoption(this, seal, true)
+    this.adoption = new SnapshotMerge(this, commit, true)
     this.touch()
   }
 
@@ -316,7 +330,7 @@ export class Space implements SpaceBase {
     this.touch()
   }
 
-  /** Gives up the staged chunks: their snapshot will not be completed. */
+  /** Discards the staged chunks of a snapshot that will not be completed. */
   abandonStaging(): void {
     if (this.staging === undefined) return
     this.staging.abandon()
@@ -325,16 +339,16 @@ export class Space implements SpaceBase {
     this.touch()
   }
 
-  /** When the replica opens: loads the rows of an adoption, in order. */
+  /** Loads a row of a snapshot merge when the replica opens. Rows must arrive in key order. */
   loadAdoption(key: Uint8Array, bytes: Uint8Array): void {
-    switch (adoptionPart(key)) {
+    switch (snapshotMergePart(key)) {
       case 'record':
-        this.adoption = Adoption.load(this, bytes)
+        this.adoption = SnapshotMerge.load(this, bytes)
         return
       case 'progress':
         return this.adoption?.resume(bytes)
       case 'staging':
-        this.staging = Staging.load(this.number, bytes)
+        this.staging = SnapshotStaging.load(this.number, bytes)
         return this.abandonStaging()
     }
   }
@@ -353,13 +367,16 @@ export class Space implements SpaceBase {
       this.imprint.isStored = false
     }
     this.tree.flush(sink)
-    this.#taken.push(this.history.flush(sink))
+    this.#inFlight.push(this.history.flush(sink))
     this.expiries.flush(sink)
     this.indexes.flush(sink)
     sink.put(keys.start(table.space).short(this.number).bytes, this.#encode())
   }
 
-  /** May the space be flushed again before its last flush is stored? Only if it does no more than apply deltas. */
+  /**
+   * Whether the space may be flushed again before its last flush is stored. That holds only if it has done nothing but
+   * apply deltas.
+   */
   get isPlain(): boolean {
     const { deleted, staging, adoption, imprint } = this
     if (deleted || staging !== undefined || adoption !== undefined || imprint !== undefined) return false
@@ -367,9 +384,9 @@ export class Space implements SpaceBase {
     return this.history.isPlain
   }
 
-  /** The oldest taken batch is in the store. Its contents may leave memory. */
+  /** Reports that the oldest in-flight batch is stored, so its contents may be evicted from memory. */
   stored(): void {
-    const logs = this.#taken.shift()
+    const logs = this.#inFlight.shift()
     assert(logs !== undefined, 'only what was taken is stored')
     this.entries.stored()
     this.indexes.stored()
@@ -399,7 +416,7 @@ export class Space implements SpaceBase {
     return row.bytes.subarray(0, row.at)
   }
 
-  /** When the replica opens: reads the row of a live space, except for its name and generation. */
+  /** Loads the row of a live space when the replica opens, skipping its name and generation. */
   load(bytes: Uint8Array): void {
     const reader = new Reader(bytes)
     reader.string()
@@ -417,12 +434,12 @@ export class Space implements SpaceBase {
 }
 
 /** The first cell name that a clear of this type covers: see `cellsFrom`. */
-function allOf(type: TypeId): string {
+function clearStartName(type: TypeId): string {
   return type === 0 ? '' : cellKey(type, '')
 }
 
 /** The name and generation of a space from its row, and whether it was deleted. */
-export function readSpaceFacts(number: number, bytes: Uint8Array): SpaceFacts & { readonly deleted: boolean } {
+export function readSpaceIdentity(number: number, bytes: Uint8Array): SpaceIdentity & { readonly deleted: boolean } {
   const reader = new Reader(bytes)
   return { number, name: reader.string(), generation: reader.uint(), deleted: reader.uint() === 1 }
 }

@@ -1,28 +1,28 @@
-/** How long claims have been unchanged, whether or not the host's clock was set. After a restart the count begins anew. */
+/** Tracks how long each claim has been unchanged, on a monotonic clock. The measurement starts over after a restart. */
 import { sameDot } from '../crdt/merge-cell.ts'
 import type { Dot } from '../crdt/dot.ts'
 
-interface Standing extends Dot {
+interface LastWrite extends Dot {
   readonly sinceMs: number
 }
 
-/** How many latest claims are tracked. A guess: 300 claims a second for half a minute. */
-const mostStanding = 10_000
+/** Maximum number of recent claims tracked. Untuned; covers 300 claims per second for half a minute. */
+const maxTrackedClaims = 10_000
 
-export class StandingClaims {
-  readonly #standing = new Map<string, Standing>()
+export class ClaimAges {
+  readonly #lastWrites = new Map<string, LastWrite>()
 
-  wrote(name: string, { origin, seq }: Dot, steadyMs: number): void {
-    this.#standing.delete(name)
-    this.#standing.set(name, { origin, seq, sinceMs: steadyMs })
-    if (this.#standing.size <= mostStanding) return
-    for (const oldest of this.#standing.keys()) return void this.#standing.delete(oldest)
+  wrote(name: string, { origin, seq }: Dot, monotonicMs: number): void {
+    this.#lastWrites.delete(name)
+    this.#lastWrites.set(name, { origin, seq, sinceMs: monotonicMs })
+    if (this.#lastWrites.size <= maxTrackedClaims) return
+    for (const oldest of this.#lastWrites.keys()) return void this.#lastWrites.delete(oldest)
   }
 
-  unchangedMs(name: string, write: Dot, steadyMs: number): number {
-    const known = this.#standing.get(name)
-    if (known !== undefined && sameDot(known, write)) return steadyMs - known.sinceMs
-    this.wrote(name, write, steadyMs)
+  unchangedMs(name: string, write: Dot, monotonicMs: number): number {
+    const lastWrite = this.#lastWrites.get(name)
+    if (lastWrite !== undefined && sameDot(lastWrite, write)) return monotonicMs - lastWrite.sinceMs
+    this.wrote(name, write, monotonicMs)
     return 0
   }
 }

@@ -6,7 +6,7 @@ import type { Sibling } from '../crdt/merge-cell.ts'
 import { originId } from '../crdt/dot.ts'
 import { MapRows } from '../../test/support/replica/rows.test-kit.ts'
 import { spaceRange, table } from './row-keys.ts'
-import { Tree, digest, leafCount, leafOf, writeSum } from './tree.ts'
+import { MerkleTree, digestSibling, leafCount, leafOf, writeSum } from './tree.ts'
 
 const sibling: Sibling = {
   origin: originId('00112233445566778899aabbccddeeff'),
@@ -18,17 +18,17 @@ const sibling: Sibling = {
 }
 
 function digestOf(key: string, type: number, path: string, one: Sibling): string {
-  digest(key, cellKey(type, path), one)
+  digestSibling(key, cellKey(type, path), one)
   return [...lanes].map((lane) => lane.toString(16).padStart(8, '0')).join('')
 }
 
 /** The same tree after a restart. */
-function opened(before: Tree, rows: MapRows): Tree {
+function opened(before: MerkleTree, rows: MapRows): MerkleTree {
   before.flush(rows)
   const root = new Writer()
   root.begin()
   writeSum(root, before.root)
-  const after = new Tree(0, rows)
+  const after = new MerkleTree(0, rows)
   after.load(new Reader(root.finish()))
   return after
 }
@@ -67,12 +67,12 @@ describe('the tree', () => {
   test('takes memory only for leaves in use, and finds each of them', () => {
     const before = process.memoryUsage().arrayBuffers
     const small = Array.from({ length: 200 }, (_, space) => {
-      const tree = new Tree(space, new MapRows())
+      const tree = new MerkleTree(space, new MapRows())
       tree.touch(leafCount - 1)
       return tree
     })
     expect(process.memoryUsage().arrayBuffers - before).toBeLessThan(small.length * 10_000)
-    const tree = new Tree(0, new MapRows())
+    const tree = new MerkleTree(0, new MapRows())
     const sumOf = (leaf: number): Uint32Array => Uint32Array.of(leaf, 1, 2, 3, 4)
     // An odd step visits all leaves, neighbours far apart.
     const leaves = Array.from({ length: leafCount }, (_, i) => (i * 40_503) % leafCount)
@@ -82,23 +82,23 @@ describe('the tree', () => {
 
   test('sums are additive: neither order nor detours change them, and duplicates do not cancel', () => {
     const rows = new MapRows()
-    const [one, two] = [new Tree(0, rows), new Tree(0, rows)]
+    const [one, two] = [new MerkleTree(0, rows), new MerkleTree(0, rows)]
     const at = (i: number): Sibling => ({ ...sibling, seq: i + 1 })
     for (let i = 0; i < 500; i++) {
-      digest(`k${i}`, '\x01\xc0', at(i))
+      digestSibling(`k${i}`, '\x01\xc0', at(i))
       one.add(leafOf(`k${i}`))
     }
     for (let i = 499; i >= 0; i--) {
       for (const step of ['add', 'subtract', 'add'] as const) {
-        digest(`k${i}`, '\x01\xc0', at(i))
+        digestSibling(`k${i}`, '\x01\xc0', at(i))
         two[step](leafOf(`k${i}`))
       }
     }
     expect([...one.root]).toEqual([...two.root])
     expect(one.root[4]).toBe(500)
-    digest('k0', '\x01\xc0', at(0))
+    digestSibling('k0', '\x01\xc0', at(0))
     two.add(leafOf('k0'))
-    digest('k0', '\x01\xc0', at(0))
+    digestSibling('k0', '\x01\xc0', at(0))
     two.add(leafOf('k0'))
     expect([...two.root.subarray(0, 4)]).not.toEqual([...one.root.subarray(0, 4)])
   })
@@ -112,13 +112,13 @@ describe('the tree', () => {
 
   test('rows that were loaded in order are not read again, and earlier changes stay', () => {
     const rows = new MapRows()
-    const add = (tree: Tree, from: number, to: number): void => {
+    const add = (tree: MerkleTree, from: number, to: number): void => {
       for (let i = from; i < to; i++) {
-        digest(`k${i}`, '\x01\xc0', { ...sibling, seq: i + 1 })
+        digestSibling(`k${i}`, '\x01\xc0', { ...sibling, seq: i + 1 })
         tree.add(leafOf(`k${i}`))
       }
     }
-    const before = new Tree(0, rows)
+    const before = new MerkleTree(0, rows)
     add(before, 0, 500)
     const after = opened(before, rows)
     add(after, 500, 700)
@@ -138,9 +138,9 @@ describe('the tree', () => {
 
   test('a leaf without a row was empty, unless a row is missing', () => {
     const rows = new MapRows()
-    const before = new Tree(0, rows)
+    const before = new MerkleTree(0, rows)
     for (const key of ['k1', 'k2']) {
-      digest(key, '\x01\xc0', sibling)
+      digestSibling(key, '\x01\xc0', sibling)
       before.add(leafOf(key))
     }
     const after = opened(before, rows)
@@ -153,8 +153,8 @@ describe('the tree', () => {
 
   test('a damaged row leaves its leaf unread', () => {
     const rows = new MapRows()
-    const before = new Tree(0, rows)
-    digest('k', '\x01\xc0', sibling)
+    const before = new MerkleTree(0, rows)
+    digestSibling('k', '\x01\xc0', sibling)
     before.add(leafOf('k'))
     const after = opened(before, rows)
     const [[key]] = rows.list(spaceRange(table.leaf, 0)) as [[Uint8Array, Uint8Array]]

@@ -1,17 +1,18 @@
 /**
- * The Merkle tree of a space, updated in O(1) per write. It has 65,536 leaves. Each leaf holds the sum of its siblings' digests
- * in four 32-bit lanes, and their count. Sums are additive (after Riak's TicTac tree): a write adds new siblings and subtracts
- * superseded ones, and each upper level is a sum of leaves. All cells of an entry belong to the leaf of its key.
+ * The Merkle tree of a space, updated in O(1) per write. It has 65,536 leaves. Each leaf holds the sum of its siblings'
+ * digests in four 32-bit lanes, and their count. Sums are additive (after Riak's TicTac tree): a write adds new
+ * siblings and subtracts superseded ones, and each upper level is a sum of leaves. All cells of an entry belong to the
+ * leaf of its key.
  *
- * Only leaves that hold something have a row, and only leaves that were used are in memory. A sum guards against accidents, not
- * against a writer who crafts cells: docs/internals/decisions/digest.md.
+ * Only non-empty leaves have a row, and only leaves that have been used are in memory. A sum protects against
+ * accidents, not against a writer who crafts cells; see docs/internals/decisions/digest.md.
  */
 import { checksum32, hash128, lanes } from '../base/hash.ts'
 import { Reader, Writer } from '../base/msgpack.ts'
 import type { RowReader, RowSink } from '../base/rows.ts'
 import type { Sibling } from '../crdt/merge-cell.ts'
-import { bytesOf } from '../crdt/dot.ts'
-import { intact } from './damage.ts'
+import { originToBytes } from '../crdt/dot.ts'
+import { assertIntact } from './damage.ts'
 import { KeyWriter, Views, table } from './row-keys.ts'
 
 export const leafCount = 65_536
@@ -19,7 +20,10 @@ export const leafCount = 65_536
 const scratch = new Writer()
 const views = new Views()
 
-/** 32 bits, signed, so that V8 keeps them in the entry itself. The upper half is the number of the entry's leaf. */
+/**
+ * Hashes a key to a signed 32-bit integer, which V8 stores inline in the entry. The upper half is the number of the
+ * entry's leaf.
+ */
 export function keyHash(key: string): number {
   scratch.rewind()
   scratch.string(key)
@@ -36,8 +40,11 @@ let digestedKey = ''
 let digestedName = ''
 let cellBytes = 0
 
-/** Computes the digest of a sibling, with everything that a reader sees of it, into `lanes`. `name`: see cellKey. */
-export function digest(key: string, name: string, sibling: Sibling): void {
+/**
+ * Computes into `lanes` the digest of a sibling, covering everything that a reader can see of it. For `name`, see
+ * `cellKey`.
+ */
+export function digestSibling(key: string, name: string, sibling: Sibling): void {
   digested.rewind()
   if (key === digestedKey && name === digestedName) digested.at = cellBytes
   else {
@@ -48,7 +55,7 @@ export function digest(key: string, name: string, sibling: Sibling): void {
     digestedName = name
     cellBytes = digested.at
   }
-  digested.raw(bytesOf(sibling.origin))
+  digested.raw(originToBytes(sibling.origin))
   digested.number(sibling.seq)
   digested.number(sibling.time)
   digested.string(sibling.agent)
@@ -59,7 +66,7 @@ export function digest(key: string, name: string, sibling: Sibling): void {
 
 export type Sum = Uint32Array
 
-/** Adds the digest in `lanes` to the sum that begins at this place, or subtracts it. */
+/** Adds the digest in `lanes` to the sum at offset `at`, or subtracts it. */
 export function addDigest(sums: Sum, at: number, by: 1 | -1): void {
   for (let i = 0; i < 4; i++) sums[at + i] = (sums[at + i] as number) + by * (lanes[i] as number)
   sums[at + 4] = (sums[at + 4] as number) + by
@@ -68,24 +75,29 @@ const width = 5
 
 const keys = new KeyWriter()
 
-export class Tree {
+export class MerkleTree {
   readonly root: Sum = new Uint32Array(width)
-  /** The tree was empty when it was created or loaded. Then every leaf that holds something is in memory, and none is read. */
+  /**
+   * Whether the tree was empty when it was created or loaded. If so, every non-empty leaf is in memory, and no rows
+   * need to be read.
+   */
   whole = true
-  /** All rows were passed to `tell`: a leaf that is not in memory has none. */
-  #knowsRows = false
-  /** Rows and root agree: a leaf without a row is empty. */
+  /** Whether all rows have been passed to `tell`, so that a leaf that is not in memory has no row. */
+  #hasAllRows = false
+  /** Whether the rows are known to add up to the root, so that a leaf without a row is empty. */
   #isProven = true
   readonly #space: number
   readonly #rows: RowReader
-  /** A hash table from leaves to 1 + their place in `#sums`; 0 is a free slot. It grows with the leaves in use. */
+  /**
+   * A hash table from leaf number to 1 + its index in `#sums`, with 0 for a free slot. It grows with the leaves in use.
+   */
   #slots = new Uint32Array(64)
   #leaves = new Uint16Array(64)
   #sums: Sum = new Uint32Array(64 * width)
   #used = 0
-  /** By place: 1 if the leaf has changes for the next flush. */
-  #waits: Uint8Array = new Uint8Array(64)
-  /** By place: 1 if the leaf had no row. */
+  /** By index: 1 if the leaf has changes for the next flush. */
+  #dirtyFlags: Uint8Array = new Uint8Array(64)
+  /** By index: 1 if the leaf had no row. */
   #rowless: Uint8Array = new Uint8Array(64)
   #dirty: number[] = []
 
@@ -94,7 +106,7 @@ export class Tree {
     this.#rows = rows
   }
 
-  /** When the replica opens: the root, from the space's row. */
+  /** Loads the root from the space's row when the replica opens. */
   load(reader: Reader): void {
     readSumFrom(reader, this.root)
     this.whole = this.root[4] === 0
@@ -103,27 +115,30 @@ export class Tree {
 
   /** Adds the digest in `lanes` to a leaf and the root. */
   add(leaf: number): void {
-    const at = this.#place(leaf)
+    const at = this.#markDirty(leaf)
     addDigest(this.#sums, at, 1)
     addDigest(this.root, 0, 1)
   }
 
   /** Subtracts the digest in `lanes` from a leaf and the root. */
   subtract(leaf: number): void {
-    const at = this.#place(leaf)
-    intact((this.#sums[at + 4] as number) > 0, 'a leaf lacks what its cells say')
+    const at = this.#markDirty(leaf)
+    assertIntact((this.#sums[at + 4] as number) > 0, 'a leaf lacks what its cells say')
     addDigest(this.#sums, at, -1)
     addDigest(this.root, 0, -1)
   }
 
-  /** Loads a leaf from a row of a scan, at a tenth of the cost of a single read. A leaf in memory is newer, and stays. */
+  /**
+   * Loads a leaf from a scanned row, at a tenth of the cost of a point read. A leaf already in memory is newer, and is
+   * left unchanged.
+   */
   tell(key: Uint8Array, row: Uint8Array): void {
     const leaf = (key.at(-2) as number) * 256 + (key.at(-1) as number)
-    if (this.#slots[this.#find(leaf)] === 0) this.#take(leaf, row)
+    if (this.#slots[this.#find(leaf)] === 0) this.#insert(leaf, row)
   }
 
   knowRows(): void {
-    this.#knowsRows = true
+    this.#hasAllRows = true
     const sum = new Uint32Array(width)
     for (let at = 0; at < this.#used * width; at++) {
       sum[at % width] = (sum[at % width] as number) + (this.#sums[at] as number)
@@ -131,27 +146,30 @@ export class Tree {
     this.#isProven = sum.every((lane, i) => lane === this.root[i])
   }
 
-  /** Was the leaf certainly empty when the tree was loaded? Then all its keys were written since. */
+  /**
+   * Reports whether the leaf was certainly empty when the tree was loaded, in which case all its keys have been written
+   * since.
+   */
   beganEmpty(leaf: number): boolean {
     if (!this.#isProven) return false
     const slot = this.#slots[this.#find(leaf)] as number
     return slot === 0 || this.#rowless[slot - 1] === 1
   }
 
-  /** The tree's counts were wrong, so they no longer prove which rows exist. */
+  /** Stops inferring which rows exist from the tree's counts, which turned out to be wrong. */
   distrust(): void {
     this.whole = false
     this.#isProven = false
   }
 
-  /** Loads a leaf, so that changing it will read nothing. */
+  /** Loads a leaf, so that changing it needs no disk read. */
   touch(leaf: number): void {
     this.#read(leaf)
   }
 
   /** Adds the difference between the rows and the tree to a leaf and the root. */
   shift(leaf: number, by: Sum): void {
-    const at = this.#place(leaf)
+    const at = this.#markDirty(leaf)
     for (let i = 0; i < width; i++) {
       this.#sums[at + i] = (this.#sums[at + i] as number) + (by[i] as number)
       this.root[i] = (this.root[i] as number) + (by[i] as number)
@@ -164,30 +182,30 @@ export class Tree {
   }
 
   /** Marks a leaf as changed, so that the next flush writes it. Returns where its sum begins in `#sums`. */
-  #place(leaf: number): number {
+  #markDirty(leaf: number): number {
     const slot = this.#read(leaf)
-    if (this.#waits[slot] === 0) {
-      this.#waits[slot] = 1
+    if (this.#dirtyFlags[slot] === 0) {
+      this.#dirtyFlags[slot] = 1
       this.#dirty.push(leaf)
     }
     return slot * width
   }
 
   #read(leaf: number): number {
-    const known = this.#slots[this.#find(leaf)] as number
-    if (known !== 0) return known - 1
-    return this.#take(leaf, this.whole || this.#knowsRows ? undefined : this.#rows.get(this.#key(leaf)))
+    const slot = this.#slots[this.#find(leaf)] as number
+    if (slot !== 0) return slot - 1
+    return this.#insert(leaf, this.whole || this.#hasAllRows ? undefined : this.#rows.get(this.#key(leaf)))
   }
 
-  #take(leaf: number, row: Uint8Array | undefined): number {
+  #insert(leaf: number, row: Uint8Array | undefined): number {
     const slot = this.#used++
-    if (slot === this.#waits.length) {
+    if (slot === this.#dirtyFlags.length) {
       this.#sums = grown(this.#sums)
-      this.#waits = grown(this.#waits)
+      this.#dirtyFlags = grown(this.#dirtyFlags)
       this.#rowless = grown(this.#rowless)
       this.#leaves = grown(this.#leaves)
     }
-    // Read the row before registering the leaf: if it is damaged, nothing has changed.
+    // Decode the row before registering the leaf, so that nothing has changed if it is corrupt.
     if (row !== undefined) readSum(row, this.#sums.subarray(slot * width, (slot + 1) * width))
     else this.#rowless[slot] = 1
     this.#leaves[slot] = leaf
@@ -221,11 +239,11 @@ export class Tree {
   flush(sink: RowSink): void {
     for (const leaf of this.#dirty) {
       const slot = this.#read(leaf)
-      this.#waits[slot] = 0
+      this.#dirtyFlags[slot] = 0
       const sums = this.#sums
       const at = slot * width
       if (sums[at + 4] === 0) {
-        for (let i = 0; i < 4; i++) intact(sums[at + i] === 0, 'an empty leaf has a sum')
+        for (let i = 0; i < 4; i++) assertIntact(sums[at + i] === 0, 'an empty leaf has a sum')
         sink.del(this.#key(leaf))
         continue
       }
@@ -251,7 +269,7 @@ function leafBytes(leaf: number): Uint8Array {
   return leafKey
 }
 
-/** The count, then four lanes of four bytes. */
+/** Encodes a sum as its count, then four lanes of four bytes. */
 export function writeSum(writer: Writer, sums: Uint32Array, at: number = 0): void {
   writer.number(sums[at + 4] as number)
   for (let i = 0; i < 4; i++) writer.word(sums[at + i] as number)

@@ -1,127 +1,133 @@
 /**
- * Deltas of a space that arrived too early: an earlier delta of their origin is missing, or one that their writer had seen.
- * They wait here, decoded and bounded, until the missing delta arrives. A held delta counts as seen. One that found no room
- * does not, and anti-entropy brings it again.
+ * The causal buffer of a space. It holds deltas that arrived too early: an earlier delta of their origin is missing, or
+ * one that their writer had seen. They wait here in decoded form, within limits, until the missing delta arrives. A
+ * buffered delta counts as seen. One that does not fit does not, and anti-entropy delivers it again.
  */
 import { limits } from '../base/limits.ts'
 import { none } from '../base/short-lists.ts'
 import type { Delta } from '../crdt/delta.ts'
 import { covers, type Dot, type OriginId, type Seen } from '../crdt/dot.ts'
-import type { Source } from './replica.ts'
+import type { DeltaSource } from './replica.ts'
 
-export interface HeldDelta {
+export interface BufferedDelta {
   readonly delta: Delta
   readonly body: Uint8Array
-  readonly source: Source
+  readonly source: DeltaSource
   readonly sinceMs: number
 }
 
-/** The totals of all waiting rooms of a node. */
-export interface Room {
+/** Totals across all causal buffers of a node. */
+export interface BufferUsage {
   deltas: number
   bytes: number
 }
 
-export class WaitingRoom {
-  readonly #room: Room
-  readonly #held = new Map<OriginId, Map<number, HeldDelta>>()
+export class CausalBuffer {
+  readonly #usage: BufferUsage
+  readonly #byOrigin = new Map<OriginId, Map<number, BufferedDelta>>()
   /** Origin that must advance first → origins whose next delta waits for it. */
   readonly #blocked = new Map<OriginId, Set<OriginId>>()
 
-  constructor(room: Room) {
-    this.#room = room
+  constructor(usage: BufferUsage) {
+    this.#usage = usage
   }
 
   get size(): number {
     let size = 0
-    for (const held of this.#held.values()) size += held.size
+    for (const deltas of this.#byOrigin.values()) size += deltas.size
     return size
   }
 
-  /** When the delta that has waited longest arrived; Infinity if none waits. */
+  /** Arrival time of the oldest buffered delta, or Infinity if the buffer is empty. */
   get sinceMs(): number {
     let sinceMs = Infinity
-    for (const held of this.#held.values()) for (const one of held.values()) sinceMs = Math.min(sinceMs, one.sinceMs)
+    for (const deltas of this.#byOrigin.values())
+      for (const buffered of deltas.values()) sinceMs = Math.min(sinceMs, buffered.sinceMs)
     return sinceMs
   }
 
   has({ origin, seq }: Dot): boolean {
-    return this.#held.get(origin)?.has(seq) === true
+    return this.#byOrigin.get(origin)?.has(seq) === true
   }
 
-  /** Holds a delta. Returns false when the room is full. */
-  hold(one: HeldDelta, vector: Seen): boolean {
-    const { delta, body } = one
-    const room = this.#room
-    if (room.deltas >= limits.waitingDeltas || room.bytes + body.length > limits.waitingBytes) return false
+  /** Buffers a delta. Returns false if the buffer is full. */
+  hold(buffered: BufferedDelta, vector: Seen): boolean {
+    const { delta, body } = buffered
+    const usage = this.#usage
+    if (usage.deltas >= limits.waitingDeltas || usage.bytes + body.length > limits.waitingBytes) return false
     const { origin, seq } = delta
-    let held = this.#held.get(origin)
-    if (held === undefined) this.#held.set(origin, (held = new Map<number, HeldDelta>()))
-    held.set(seq, one)
-    room.deltas++
-    room.bytes += body.length
+    let deltas = this.#byOrigin.get(origin)
+    if (deltas === undefined) this.#byOrigin.set(origin, (deltas = new Map<number, BufferedDelta>()))
+    deltas.set(seq, buffered)
+    usage.deltas++
+    usage.bytes += body.length
     this.#block(delta, vector)
     return true
   }
 
   /** Removes and returns the deltas that can be applied now that this origin has advanced. */
-  release(moved: OriginId, vector: Seen): HeldDelta[] {
-    if (this.#held.size === 0) return none
-    const ready: HeldDelta[] = []
-    const origins = this.#blocked.get(moved)
-    this.#blocked.delete(moved)
-    this.#next(moved, vector, ready)
-    if (origins !== undefined) for (const origin of origins) if (origin !== moved) this.#next(origin, vector, ready)
+  release(advanced: OriginId, vector: Seen): BufferedDelta[] {
+    if (this.#byOrigin.size === 0) return none
+    const ready: BufferedDelta[] = []
+    const origins = this.#blocked.get(advanced)
+    this.#blocked.delete(advanced)
+    this.#next(advanced, vector, ready)
+    if (origins !== undefined) for (const origin of origins) if (origin !== advanced) this.#next(origin, vector, ready)
     return ready
   }
 
-  /** The same after the whole vector moved. Also drops the deltas that it covers now. */
-  releaseAll(vector: Seen): HeldDelta[] {
-    const ready: HeldDelta[] = []
+  /** Like `release`, but after the whole version vector has advanced. Also drops the deltas that it now covers. */
+  releaseAll(vector: Seen): BufferedDelta[] {
+    const ready: BufferedDelta[] = []
     this.#blocked.clear()
-    for (const [origin, held] of this.#held) {
-      for (const one of held.values()) if (covers(vector, one.delta)) this.#remove(one)
+    for (const [origin, deltas] of this.#byOrigin) {
+      for (const buffered of deltas.values()) if (covers(vector, buffered.delta)) this.#remove(buffered)
       this.#next(origin, vector, ready)
     }
     return ready
   }
 
-  /** Drops deltas that have waited since before `beforeMs`, since nobody could supply what they lack. Returns their dots. */
+  /**
+   * Drops the deltas buffered since `beforeMs` or earlier, because no peer could supply their dependencies. Returns
+   * their dots.
+   */
   drop(beforeMs: number): Dot[] {
     const dropped: Dot[] = []
-    for (const held of this.#held.values()) {
-      for (const one of held.values()) {
-        if (one.sinceMs > beforeMs) continue
-        this.#remove(one)
-        dropped.push({ origin: one.delta.origin, seq: one.delta.seq })
+    for (const deltas of this.#byOrigin.values()) {
+      for (const buffered of deltas.values()) {
+        if (buffered.sinceMs > beforeMs) continue
+        this.#remove(buffered)
+        dropped.push({ origin: buffered.delta.origin, seq: buffered.delta.seq })
       }
     }
     return dropped
   }
 
-  #next(origin: OriginId, vector: Seen, ready: HeldDelta[]): void {
-    const next = this.#held.get(origin)?.get((vector.get(origin) ?? 0) + 1)
+  #next(origin: OriginId, vector: Seen, ready: BufferedDelta[]): void {
+    const next = this.#byOrigin.get(origin)?.get((vector.get(origin) ?? 0) + 1)
     if (next === undefined || this.#block(next.delta, vector)) return
     this.#remove(next)
     ready.push(next)
   }
 
-  /** Records which origin an origin's next delta waits for. False when it waits for none, or is not the next. */
+  /**
+   * Records which origin a delta is waiting for. Returns false if it waits for none, or is not its origin's next delta.
+   */
   #block(delta: Delta, vector: Seen): boolean {
     if (delta.seq !== (vector.get(delta.origin) ?? 0) + 1) return false
-    const lacking = delta.context.find((dot) => !covers(vector, dot))
-    if (lacking === undefined) return false
-    const origins = this.#blocked.get(lacking.origin)
-    if (origins === undefined) this.#blocked.set(lacking.origin, new Set([delta.origin]))
+    const missing = delta.context.find((dot) => !covers(vector, dot))
+    if (missing === undefined) return false
+    const origins = this.#blocked.get(missing.origin)
+    if (origins === undefined) this.#blocked.set(missing.origin, new Set([delta.origin]))
     else origins.add(delta.origin)
     return true
   }
 
-  #remove({ delta, body }: HeldDelta): void {
-    const held = this.#held.get(delta.origin) as Map<number, HeldDelta>
-    held.delete(delta.seq)
-    if (held.size === 0) this.#held.delete(delta.origin)
-    this.#room.deltas--
-    this.#room.bytes -= body.length
+  #remove({ delta, body }: BufferedDelta): void {
+    const deltas = this.#byOrigin.get(delta.origin) as Map<number, BufferedDelta>
+    deltas.delete(delta.seq)
+    if (deltas.size === 0) this.#byOrigin.delete(delta.origin)
+    this.#usage.deltas--
+    this.#usage.bytes -= body.length
   }
 }

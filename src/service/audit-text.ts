@@ -1,11 +1,14 @@
-/** Lines of the audit as sentences, for the console and the command line. */
+/** Renders audit lines as sentences, for the console and the command line. */
 import { countText, durationText, valueText } from '../base/readable.ts'
 import { isObject, type Value } from '../base/value.ts'
 import type { AuditLine } from '../conflicts/record/audit.ts'
 import type { Choice } from '../conflicts/record/choice.ts'
 import { choiceText } from '../conflicts/words.ts'
 
-/** `about`: the entries, the task or the thing of the line. Newer nodes may write lines that this one does not know. */
+/**
+ * `about` names the entries, task or resource that the line concerns. Newer nodes may write kinds of lines that this
+ * one does not know.
+ */
 export function auditText({ what, details, at }: Pick<AuditLine, 'what' | 'details' | 'at'>, about: string): string {
   const rows = (Array.isArray(details) ? details : []) as readonly (readonly Value[])[]
   const fields = isObject(details) ? details : {}
@@ -32,8 +35,8 @@ export function auditText({ what, details, at }: Pick<AuditLine, 'what' | 'detai
         : `ended the postponement of ${about}`
     case 'proposed': {
       const { confidence } = fields
-      const sure = typeof confidence === 'number' ? `, ${Math.round(100 * confidence)} % sure` : ''
-      return `proposed about ${about}: ${choiceText(fields as unknown as Choice)}${sure}`
+      const confidenceText = typeof confidence === 'number' ? `, ${Math.round(100 * confidence)} % sure` : ''
+      return `proposed about ${about}: ${choiceText(fields as unknown as Choice)}${confidenceText}`
     }
     case 'notified':
       return `told people about ${about}: ${rows.map(([, , state = '']) => valueText(state)).join(', ')}`
@@ -49,8 +52,9 @@ export function auditText({ what, details, at }: Pick<AuditLine, 'what' | 'detai
       return `found differences of ${about}: ${valueText(fields['drift'])}`
     case 'repaired': {
       const { did, before, after, uncertain } = fields
-      const doubts = Array.isArray(uncertain) && uncertain.length > 0 ? `. Uncertain: ${valueText(uncertain)}` : ''
-      return `repaired ${about} (${valueText(did)}): ${valueText(before)} became ${valueText(after)}${doubts}`
+      const uncertainText =
+        Array.isArray(uncertain) && uncertain.length > 0 ? `. Uncertain: ${valueText(uncertain)}` : ''
+      return `repaired ${about} (${valueText(did)}): ${valueText(before)} became ${valueText(after)}${uncertainText}`
     }
     case 'effect':
       return `acted outside for ${about}: ${[fields['end'], fields['receipt']].filter(Boolean).map(valueText).join(', ')}`

@@ -1,40 +1,42 @@
-/** The tasks that the program at the other end of a connection works on. When it has gone, others get them soon. */
+/**
+ * Tracks the tasks that the worker on a connection is running, so that they are soon reassigned when it disconnects.
+ */
 import type { Service } from './service.ts'
 
-interface Held {
+interface TaskRef {
   readonly space: string
   readonly id: string
 }
 
 export class ConnectionTasks {
   readonly #service: Service
-  /** By attempt. */
-  readonly #held = new Map<string, Held>()
-  #isGone = false
+  /** Keyed by attempt id. */
+  readonly #running = new Map<string, TaskRef>()
+  #isDisconnected = false
 
   constructor(service: Service) {
     this.#service = service
   }
 
-  /** Follows the requests of a worker, of which these three give a task or end it. */
-  answered(operation: string | undefined, args: Readonly<Record<string, unknown>>, answer: unknown): void {
-    if (operation === 'finishTask') this.#held.delete(args['attempt'] as string)
+  /** Observes a response to the worker. Three operations assign a task or finish it. */
+  answered(operation: string | undefined, args: Readonly<Record<string, unknown>>, response: unknown): void {
+    if (operation === 'finishTask') this.#running.delete(args['attempt'] as string)
     if (operation !== 'nextTask' && operation !== 'beginTask') return
-    const { task } = answer as { readonly task?: { readonly id: string; readonly attempt: string } }
+    const { task } = response as { readonly task?: { readonly id: string; readonly attempt: string } }
     if (task === undefined) return
-    this.#held.set(task.attempt, { space: args['space'] as string, id: task.id })
-    // Nobody has received it.
-    if (this.#isGone) this.leave()
+    this.#running.set(task.attempt, { space: args['space'] as string, id: task.id })
+    // The connection has already closed, so no worker received the task.
+    if (this.#isDisconnected) this.leave()
   }
 
   leave(): void {
-    this.#isGone = true
+    this.#isDisconnected = true
     const { replica, tasks } = this.#service.node
-    for (const [attempt, { space: name, id }] of this.#held) {
+    for (const [attempt, { space: name, id }] of this.#running) {
       const space = replica.find(name)
       const inUse = space && tasks.inUse.get(space)
       inUse?.perform(inUse.dispatcher.left(id, attempt)).catch(() => undefined)
     }
-    this.#held.clear()
+    this.#running.clear()
   }
 }

@@ -1,14 +1,14 @@
 /**
- * Changes on their way to a client. Consecutive changes mostly differ only in key, value, time and position. So they are sent as rows
- * with a common head, and the client makes events of them again.
+ * Compact encoding of change events for a client. Consecutive changes mostly differ only in key, value, time and
+ * position, so they are sent as rows under a shared header, from which the client rebuilds the events.
  */
 import type { EntryChanged, WatchEvent } from '../node/watch/watch.ts'
 import { jsonOf } from '../base/json.ts'
 
-/** The facts that all rows of a message share. */
+/** The fields that all rows of a message share. */
 export interface EventHead extends Pick<EntryChanged, 'space' | 'type' | 'agent' | 'reason' | 'local'> {
   readonly origin: string
-  /** How the tokens begin. */
+  /** The common prefix of the tokens. */
   readonly token: string
 }
 
@@ -38,19 +38,19 @@ export class EventRows {
     const { key, at, dot, token } = event
     const end = token.lastIndexOf('.')
     const begin = token.lastIndexOf('.', end - 1) + 1
-    if (!this.#isLike(event, begin)) {
+    if (!this.#matchesHead(event, begin)) {
       this.end()
       const { space, type, agent, reason, local } = event
       this.#head = { space, type, agent, reason, local, origin: dot.origin, token: token.slice(0, begin) }
     }
     const value = event.value !== undefined ? `,${JSON.stringify(jsonOf(event.value))}` : ''
-    // Within a transaction, a plus stands before the delta that the token repeats.
-    const place = token.slice(begin, end) + (token[end + 1] === '+' ? '.+' : '')
-    const row = `[${JSON.stringify(key)},${at},${dot.seq},"${place}"${value}]`
+    // Within a transaction, a plus sign precedes the dot of the delta that the token repeats.
+    const position = token.slice(begin, end) + (token[end + 1] === '+' ? '.+' : '')
+    const row = `[${JSON.stringify(key)},${at},${dot.seq},"${position}"${value}]`
     this.#rows += this.#rows === '' ? row : `,${row}`
   }
 
-  #isLike({ space, type, agent, reason, local, dot, token }: EntryChanged, begin: number): boolean {
+  #matchesHead({ space, type, agent, reason, local, dot, token }: EntryChanged, begin: number): boolean {
     const head = this.#head
     if (head === undefined || head.token.length !== begin || !token.startsWith(head.token)) return false
     const isSameWriter = head.origin === dot.origin && head.agent === agent && head.reason === reason

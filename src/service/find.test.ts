@@ -1,8 +1,8 @@
 /** A text is found in all spaces, within limits, and only where the caller may read. */
 import { expect, onTestFinished, test } from 'vitest'
 import { openNode } from '../node/open/open.ts'
-import { trusted, type Caller } from './access-rights.ts'
-import { find, type FindAnswer } from './find.ts'
+import { trustedCaller, type Caller } from './access-rights.ts'
+import { find, type FindResponse } from './find.ts'
 import { Idempotency } from './idempotency.ts'
 import { Service } from './service.ts'
 
@@ -16,8 +16,12 @@ test('exact keys come first, then other keys, then values; a token finds only wh
   node.space('crm').register('4417').set('x')
   node.space('crm').register('eu/\u202e<b>').set('a 4417 b')
   await shop.tasks.add('ticket/4417', { input: null })
-  const keys = async (text: string, limit = 20, caller: Caller = trusted('local')): Promise<readonly string[]> => {
-    const { entries, tasks }: FindAnswer = await find(service, caller, { text, limit })
+  const keys = async (
+    text: string,
+    limit = 20,
+    caller: Caller = trustedCaller('local'),
+  ): Promise<readonly string[]> => {
+    const { entries, tasks }: FindResponse = await find(service, caller, { text, limit })
     return [...entries, ...tasks].map(({ key }) => key)
   }
   expect(await keys('4417')).toEqual(['4417', 'eu/o-4417-b', 'eu/note', 'eu/\u202e<b>', 'task/ticket/4417'])
@@ -25,6 +29,6 @@ test('exact keys come first, then other keys, then values; a token finds only wh
   const grants = [{ space: 'shop', prefix: 'eu/', rights: ['read'] }] as const
   expect(await keys('4417', 20, { id: 'token:t', agent: 'ann', grants })).toEqual(['eu/o-4417-b', 'eu/note'])
   for (let at = 0; at < 3_000; at++) shop.register(`many/${at}`).set(at)
-  const { entries, isWhole } = await find(service, trusted('local'), { text: 'many', limit: 5 })
+  const { entries, isWhole } = await find(service, trustedCaller('local'), { text: 'many', limit: 5 })
   expect([entries.length, isWhole]).toEqual([5, false])
 })

@@ -1,60 +1,63 @@
-/** Finds a text anywhere in the keys and values of all spaces. */
+/** Substring search over the keys and values of all spaces. */
 import { jsonOf } from '../base/json.ts'
 import { readEntry } from '../node/api/entry-read.ts'
 import type { StoredEntry } from '../replica/entry.ts'
 import { taskPrefix } from '../tasks/task.ts'
-import { may, mayKnow, type Caller } from './access-rights.ts'
+import { hasPermission, isSpaceVisible, type Caller } from './access-rights.ts'
 import { isTooLargeToRead } from './parts.ts'
 import type { Service } from './service.ts'
 import type { findings } from './operations/entries.ts'
 import type { ValueOf } from '../base/schema.ts'
 
-export type FindAnswer = ValueOf<typeof findings>
-export type FoundEntry = FindAnswer['entries'][number]
+export type FindResponse = ValueOf<typeof findings>
+export type FoundEntry = FindResponse['entries'][number]
 
-/** A guess: a reader waits as long, and adds letters otherwise. Meanwhile other requests have their turns. */
-const mostMs = 5_000
-/** Characters on each side of the text in a value. */
-const besides = 60
-/** More keys than this are too many to look for the best. */
-const mostByKey = 1_000
+/**
+ * Time limit of a search, during which it yields to other requests. Untuned: a user will wait this long, and otherwise
+ * refines the query.
+ */
+const timeoutMs = 5_000
+/** Characters of context on each side of a match in a value. */
+const contextChars = 60
+/** The search stops at this many key matches, which are too many to rank. */
+const maxKeyMatches = 1_000
 
 export async function find(
   service: Service,
   caller: Caller,
   { text, limit = 20 }: { readonly text: string; readonly limit?: number },
   signal?: AbortSignal,
-): Promise<FindAnswer> {
-  const wanted = text.toLowerCase()
+): Promise<FindResponse> {
+  const needle = text.toLowerCase()
   const [byKey, byValue]: [FoundEntry[], FoundEntry[]] = [[], []]
-  const endMs = performance.now() + mostMs
+  const endMs = performance.now() + timeoutMs
   let isWhole = true
   for (const { name: space } of service.node.replica.spaces) {
-    if (!mayKnow(caller, space)) continue
+    if (!isSpaceVisible(caller, space)) continue
     const read = (entry: StoredEntry): FoundEntry | undefined => {
       const { key } = entry
-      if (!may(caller, 'read', space, key)) return undefined
-      if (key.toLowerCase().includes(wanted)) return { space, key }
+      if (!hasPermission(caller, 'read', space, key)) return undefined
+      if (key.toLowerCase().includes(needle)) return { space, key }
       if (byValue.length >= 2 * limit || isTooLargeToRead(entry)) return undefined
       const value = JSON.stringify(jsonOf(readEntry(entry, { isListed: true })?.value)) ?? ''
-      const at = value.toLowerCase().indexOf(wanted)
+      const at = value.toLowerCase().indexOf(needle)
       return at < 0
         ? undefined
-        : { space, key, says: value.slice(Math.max(0, at - besides), at + text.length + besides) }
+        : { space, key, says: value.slice(Math.max(0, at - contextChars), at + text.length + contextChars) }
     }
-    for await (const found of service.known(space).scan('', '', read, caller.id)) {
-      if (found !== undefined) (found.says === undefined ? byKey : byValue).push(found)
-      isWhole = performance.now() < endMs && byKey.length < mostByKey && signal?.aborted !== true
+    for await (const match of service.known(space).scan('', '', read, caller.id)) {
+      if (match !== undefined) (match.says === undefined ? byKey : byValue).push(match)
+      isWhole = performance.now() < endMs && byKey.length < maxKeyMatches && signal?.aborted !== true
       if (!isWhole) break
     }
     if (!isWhole) break
   }
-  // Exact names come first, then beginnings.
+  // Rank exact matches first, then prefix and suffix matches.
   const rank = ({ key }: FoundEntry): number => {
     const name = key.toLowerCase()
-    return name === wanted ? 0 : name.startsWith(wanted) || name.endsWith(wanted) ? 1 : 2
+    return name === needle ? 0 : name.startsWith(needle) || name.endsWith(needle) ? 1 : 2
   }
-  const all = [...byKey.toSorted((one, other) => rank(one) - rank(other)), ...byValue]
+  const all = [...byKey.toSorted((a, b) => rank(a) - rank(b)), ...byValue]
   const tasks = all.filter(({ key }) => key.startsWith(taskPrefix))
   const entries = all.filter(({ key }) => !key.startsWith(taskPrefix))
   return {

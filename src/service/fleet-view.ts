@@ -1,7 +1,7 @@
 /**
- * The fleet as HTTP presents it. A node without peers is a fleet of one.
+ * The fleet as the HTTP API presents it. A node without peers is a fleet of one.
  *
- * A version consists of dots, and dots are only unique within a space. So every question about a version also names the
+ * A version consists of dots, which are unique only within a space, so every query about a version also names the
  * space.
  */
 import { SkeinError } from '../base/errors.ts'
@@ -10,17 +10,17 @@ import type { Value } from '../base/value.ts'
 import { covers, type Dot } from '../crdt/dot.ts'
 import type { Space } from '../replica/space.ts'
 import type { MemberOfSpace, SpaceLag, SyncReport as FleetReport } from '../node/fleet/fleet.ts'
-import type { Name } from '../node/journal.ts'
+import type { JournalName } from '../node/journal.ts'
 import type { SkeinNode } from '../node/node.ts'
 import type { PeerStatus } from '../node/fleet/peers.ts'
 import type { reached } from './operations/answers.ts'
 import type { peer, session, verdict } from './operations/fleet.ts'
-import type { Sent, ValueOf } from '../base/schema.ts'
+import type { Serializable, ValueOf } from '../base/schema.ts'
 
-export interface PeerView extends Sent<ValueOf<typeof peer>> {}
+export interface PeerView extends Serializable<ValueOf<typeof peer>> {}
 type SyncReport = ValueOf<typeof session>
 
-export interface VerifiedSpace extends Sent<ValueOf<typeof verdict>> {}
+export interface VerifiedSpace extends Serializable<ValueOf<typeof verdict>> {}
 
 export interface Visibility extends Omit<Reached, 'met'> {
   /** Whether this node has applied everything that the version names. */
@@ -29,21 +29,22 @@ export interface Visibility extends Omit<Reached, 'met'> {
 
 export type Reached = ValueOf<typeof reached>
 
-/** The time limit for a comparison with all members. A guess: several rounds of anti-entropy. */
-const compareMs = 20_000
+/** Time limit for a comparison with all members. Untuned; allows several rounds of anti-entropy. */
+const compareTimeoutMs = 20_000
 
 /**
- * How long a status request waits for answers from members. A guess: one disk sync and one intercontinental round trip.
+ * How long a status request waits for members to respond. Untuned; allows one disk sync and one intercontinental round
+ * trip.
  */
-const confirmMs = 200
+const confirmTimeoutMs = 200
 
-/** Peers that do not answer are waited for this long. A node of a new fleet may be the first. A guess. */
-const answerMs = 30_000
+/** How long to wait for unresponsive peers while joining, since this node may be the first of a new fleet. Untuned. */
+const joinTimeoutMs = 30_000
 
 export class FleetView {
   readonly #node: SkeinNode
   readonly #closing: AbortSignal
-  /** Until this node has what its peers had when it came. */
+  /** True until this node has everything that its peers had when it joined. */
   isJoining: boolean
 
   /** `closing` aborts all waits when the server closes. */
@@ -51,7 +52,7 @@ export class FleetView {
     this.#node = node
     this.#closing = closing
     this.isJoining = !node.isEarlier && (node.joinsOthers || node.replica.cut.roster.length > 0)
-    // A node that closes meanwhile needs no answer.
+    // A failed join, as when the node closes in the meantime, also ends the joining state.
     const ended = (): void => void (this.isJoining = false)
     if (this.isJoining) void this.#join().then(ended, ended)
   }
@@ -59,36 +60,36 @@ export class FleetView {
   async #join(): Promise<void> {
     const { fleet, replica } = this.#node
     const signal = this.#closing
-    const lacksSome = (): boolean =>
+    const isMissingData = (): boolean =>
       fleet.awaitsReports || fleet.health().gaps > 0 || replica.spaces.some(({ catchingUp }) => catchingUp)
     const succeeds = (work: Promise<void>): Promise<boolean> =>
       work.then(
         () => true,
         () => false,
       )
-    let isWaiting = (await succeeds(fleet.met({ timeoutMs: answerMs, signal }))) || fleet.awaitsReports
+    let isWaiting = (await succeeds(fleet.met({ timeoutMs: joinTimeoutMs, signal }))) || fleet.awaitsReports
     while (isWaiting && !signal.aborted && this.#node.status().state !== 'closed')
-      isWaiting = !(await succeeds(this.#node.synced({ signal }))) && lacksSome()
+      isWaiting = !(await succeeds(this.#node.synced({ signal }))) && isMissingData()
   }
 
-  /** Asks the peers whose state on disk is unknown, and waits briefly for their answers. */
+  /** Lists the peers, after querying those whose durable state is unknown and waiting briefly for their responses. */
   async peers(): Promise<readonly PeerView[]> {
     if (this.#node.isEarlier) {
       const { journal } = this.#node
-      return [...journal.all('node')].map((one) =>
-        peerThen(one, this.#node.now(), journal.get('name', one[0][1] ?? '')),
+      return [...journal.all('node')].map((record) =>
+        peerAsOf(record, this.#node.now(), journal.get('name', record[0][1] ?? '')),
       )
     }
-    await this.#node.fleet.confirm(confirmMs)
+    await this.#node.fleet.confirm(confirmTimeoutMs)
     return this.#node.peers.list().map((peer) => peerView(peer, this.#node))
   }
 
-  /** Runs anti-entropy now, for one space or for all, with every peer that holds it. */
+  /** Runs anti-entropy now, for one space or for all, with every peer that replicates it. */
   async sync(name?: string): Promise<readonly SyncReport[]> {
     const { spaces, exchanged } = await this.#compare(name)
     return spaces.flatMap(({ space, members }) =>
       members.map(({ node, found }): SyncReport => {
-        const session = exchanged.find((one) => one.space === space && one.node === node)
+        const session = exchanged.find((stats) => stats.space === space && stats.node === node)
         const deltas = session === undefined ? 0 : session.deltasIn + session.deltasOut
         const cells = session === undefined ? 0 : session.cellsIn + session.cellsOut
         const sizeBytes = session === undefined ? 0 : session.bytesIn + session.bytesOut
@@ -112,7 +113,7 @@ export class FleetView {
 
   #compare(name: string | undefined): Promise<FleetReport> {
     const spaces = name === undefined ? {} : { spaces: [this.#find(name).name] }
-    return this.#node.verify({ timeoutMs: compareMs, ...spaces })
+    return this.#node.verify({ timeoutMs: compareTimeoutMs, ...spaces })
   }
 
   visibility(name: string, dots: readonly Dot[]): Visibility {
@@ -121,18 +122,18 @@ export class FleetView {
   }
 
   /**
-   * Resolves once the given number of peers have the version on disk, or when the time is up. `all` are the living
-   * members that hold the space and can be reached. Rejects with `closed` if the server closes.
+   * Resolves once the given number of peers have the version on disk, or on timeout. `all` means the live, reachable
+   * members that replicate the space. Rejects with `closed` if the server closes.
    */
   async reached(
     name: string,
     dots: readonly Dot[],
-    wanted: { readonly peers: number } | 'all',
+    target: { readonly peers: number } | 'all',
     timeoutMs: number,
   ): Promise<Reached> {
     const space = this.#find(name)
     const { fleet } = this.#node
-    const peers = wanted === 'all' ? wanted : wanted.peers
+    const peers = target === 'all' ? target : target.peers
     let met = true
     try {
       await fleet.reached(space, dots, { peers, timeoutMs, signal: this.#closing })
@@ -161,14 +162,14 @@ function peerView({ address, blocksMs, lastSeenMs, spaces, ...peer }: PeerStatus
     address: address === '' ? undefined : address,
     heardMs: lastSeenMs === undefined ? undefined : Math.max(0, host.now() - lastSeenMs),
     lacks: { here: sum(spaces, 'thisLacks'), there: sum(spaces, 'peerLacks') },
-    queueBytes: [...host.machine.links.peers].find((one) => one.node === peer.node)?.queue.heldBytes ?? 0,
+    queueBytes: [...host.machine.links.peers].find((link) => link.node === peer.node)?.queue.heldBytes ?? 0,
     stuck: blocksMs === undefined ? undefined : `keeps logs from being pruned for ${durationText(blocksMs)}`,
   }
 }
 
-/** As this node saw it at that time. The journal knows no more. */
-function peerThen(
-  [[, node = ''], value]: readonly [name: Name, value: Value],
+/** Builds the view of a peer at a past time, from the little that the journal records. */
+function peerAsOf(
+  [[, node = ''], value]: readonly [name: JournalName, value: Value],
   atMs: number,
   name: Value | undefined,
 ): PeerView {
@@ -191,8 +192,8 @@ function peerThen(
   }
 }
 
-function sum(spaces: readonly SpaceLag[], what: 'thisLacks' | 'peerLacks'): number {
-  return spaces.reduce((total, lag) => total + lag[what], 0)
+function sum(spaces: readonly SpaceLag[], field: 'thisLacks' | 'peerLacks'): number {
+  return spaces.reduce((total, lag) => total + lag[field], 0)
 }
 
 const verdicts: Readonly<Record<MemberOfSpace['found'], VerifiedSpace['peers'][number]['verdict']>> = {

@@ -1,34 +1,35 @@
 /**
- * Answers kept for their Idempotency-Key, so that a client that received no answer can repeat its request. Peers never
- * see them. An answer is stored in the same batch as its write, so after a crash either both exist or neither.
+ * Caches responses by Idempotency-Key, so that a client that received no response can safely retry. The cache is not
+ * replicated. A response is stored in the same batch as its write, so after a crash either both exist or neither does.
  *
- * Only answers of successful writes are kept. A refused request changed nothing and may be repeated under the same key.
- * Age, number and bytes are limited. When there are too many answers, the caller that holds the most loses its oldest.
+ * Only responses to successful writes are cached. A rejected request changed nothing, and may be retried under the same
+ * key. Age, count and size are limited. When the cache is full, the caller that holds the most has its oldest response
+ * evicted.
  */
 import { createHash } from 'node:crypto'
 import { fromUtf8 } from '../base/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
-import { encodeValue, valueIn } from '../base/msgpack.ts'
+import { encodeValue, tryDecodeValue } from '../base/msgpack.ts'
 import type { Value } from '../base/value.ts'
 import { localKey } from '../replica/row-keys.ts'
 import type { SkeinNode } from '../node/node.ts'
-import { Shares, type SharedItem } from './shares.ts'
+import { FairQuota, type QuotaItem } from './shares.ts'
 
 const rowPrefix = 'http/idempotency/'
-/** An answer counts once for each started unit of this size. So one sum limits both number and bytes. */
+/** A response is charged in units of this size, rounded up, so that one total limits both count and bytes. */
 const unitBytes = limits.idempotencyBytes / limits.idempotencyKeys
 
-interface Kept {
+interface CachedResponse {
   readonly name: string
   readonly fingerprint: string
   readonly atMs: number
   readonly answer: Value
-  /** The batch that stores both the answer and its write. */
+  /** The batch that stores both the response and its write. */
   readonly batch: number
 }
 
-export interface Replayed {
+export interface ReplayedResponse {
   readonly answer: Value
   /** Resolves once the write is as durable as was requested. */
   readonly durable: () => Promise<void>
@@ -36,9 +37,9 @@ export interface Replayed {
 
 export class Idempotency {
   readonly #node: SkeinNode
-  /** The kept answers, by the digest of caller and key. */
-  readonly #kept = new Map<string, SharedItem<Kept>>()
-  readonly #shares = new Shares<Kept>()
+  /** The cached responses, by the digest of caller and key. */
+  readonly #responses = new Map<string, QuotaItem<CachedResponse>>()
+  readonly #shares = new FairQuota<CachedResponse>()
 
   private constructor(node: SkeinNode) {
     this.#node = node
@@ -46,41 +47,41 @@ export class Idempotency {
 
   static async open(node: SkeinNode): Promise<Idempotency> {
     const table = new Idempotency(node)
-    const found: Row[] = []
+    const rows: Row[] = []
     const prefix = localKey(rowPrefix)
     for await (const page of node.kept(prefix)) {
       for (const [key, row] of page) {
-        const kept = fromRow(fromUtf8(key.subarray(prefix.length)), row)
-        if (kept === undefined || kept.atMs < table.#oldestMs) node.replica.keep(key, undefined)
-        else found.push(kept)
+        const cached = fromRow(fromUtf8(key.subarray(prefix.length)), row)
+        if (cached === undefined || cached.atMs < table.#oldestMs) node.replica.keep(key, undefined)
+        else rows.push(cached)
       }
     }
-    for (const row of found.sort((one, other) => one.atMs - other.atMs)) table.#put(row)
+    for (const row of rows.sort((a, b) => a.atMs - b.atMs)) table.#put(row)
     return table
   }
 
   get size(): number {
-    return this.#kept.size
+    return this.#responses.size
   }
 
-  /** The number of answers kept for each caller. A large answer counts several times. */
+  /** Returns the number of responses cached for each caller. A large response counts several times. */
   sizes(): Iterable<readonly [caller: string, size: number]> {
     return this.#shares.sizes()
   }
 
-  /** Returns the answer that was given before, if any. Throws if the key was used for a different request. */
-  replay(caller: string, key: string, fingerprint: string): Replayed | undefined {
-    const kept = this.#kept.get(nameOf(caller, key))?.item
-    if (kept === undefined || kept.atMs < this.#oldestMs) return undefined
-    if (kept.fingerprint !== fingerprint) {
+  /** Returns the earlier response, if any. Throws if the key was used for a different request. */
+  replay(caller: string, key: string, fingerprint: string): ReplayedResponse | undefined {
+    const cached = this.#responses.get(nameOf(caller, key))?.item
+    if (cached === undefined || cached.atMs < this.#oldestMs) return undefined
+    if (cached.fingerprint !== fingerprint) {
       throw new SkeinError('idempotency_conflict', 'this Idempotency-Key was used for another request')
     }
-    return { answer: kept.answer, durable: () => this.#node.whenStored(kept.batch) }
+    return { answer: cached.answer, durable: () => this.#node.whenStored(cached.batch) }
   }
 
   /**
-   * Must run in the same synchronous step as the write. The answer counts towards the share of `holder`. Without tokens
-   * all requests have the same caller, so each agent that they name has a share of its own.
+   * Caches a response. Must run in the same synchronous step as the write. The response counts against the quota of
+   * `holder`: without tokens all requests have the same caller, so each agent that they name gets its own quota.
    */
   keep(caller: string, key: string, fingerprint: string, answer: Value, holder: string = caller): void {
     const name = nameOf(caller, key)
@@ -95,22 +96,23 @@ export class Idempotency {
     return this.#node.now() - limits.idempotencyMs
   }
 
-  #put({ holder, sizeBytes, ...kept }: Row): void {
-    const before = this.#kept.get(kept.name)
-    if (before !== undefined) this.#shares.release(before)
-    this.#kept.set(kept.name, this.#shares.hold(holder, kept, Math.ceil(sizeBytes / unitBytes)))
-    for (let held = this.#leaving(holder); held !== undefined; held = this.#leaving(holder)) {
-      const { name } = held.item
-      this.#shares.release(held)
-      this.#kept.delete(name)
+  #put({ holder, sizeBytes, ...cached }: Row): void {
+    const previous = this.#responses.get(cached.name)
+    if (previous !== undefined) this.#shares.release(previous)
+    this.#responses.set(cached.name, this.#shares.hold(holder, cached, Math.ceil(sizeBytes / unitBytes)))
+    for (let victim = this.#nextEviction(holder); victim !== undefined; victim = this.#nextEviction(holder)) {
+      const { name } = victim.item
+      this.#shares.release(victim)
+      this.#responses.delete(name)
       this.#node.wrote(this.#node.replica.keep(localKey(rowPrefix + name), undefined), 'memory')
     }
   }
 
   /**
-   * The next answer to drop: an expired one of this holder, or the oldest of the largest holder if there are too many.
+   * Returns the next response to evict: an expired one of this holder or, if the cache is over its limit, the oldest of
+   * the largest holder.
    */
-  #leaving(holder: string): SharedItem<Kept> | undefined {
+  #nextEviction(holder: string): QuotaItem<CachedResponse> | undefined {
     const own = this.#shares.oldestOf(holder)
     if (own !== undefined && own.item.atMs < this.#oldestMs) return own
     return this.#shares.size > limits.idempotencyKeys ? this.#shares.oldestOfLargest() : undefined
@@ -138,14 +140,17 @@ export function fingerprintOf(parts: readonly unknown[]): string {
   return createHash('sha256').update(text).digest('base64url')
 }
 
-interface Row extends Kept {
+interface Row extends CachedResponse {
   readonly holder: string
   readonly sizeBytes: number
 }
 
-/** Undefined if the row has an unknown format. It is then dropped, and a repeated request is executed again. */
+/**
+ * Decodes a row. Returns undefined for an unknown format; the row is then dropped, and a retried request is executed
+ * again.
+ */
 function fromRow(name: string, row: Uint8Array): Row | undefined {
-  const parts = valueIn(row)
+  const parts = tryDecodeValue(row)
   if (!Array.isArray(parts)) return undefined
   const [fingerprint, atMs, answer, holder] = parts as readonly Value[]
   if (typeof fingerprint !== 'string' || typeof atMs !== 'number' || answer === undefined || typeof holder !== 'string')

@@ -1,26 +1,26 @@
 /**
- * Codes that stand for a token for a moment. A link may hold a code, but never a token: addresses stay in the history of
- * a browser and in logs.
+ * Short-lived, single-use codes that can be exchanged for a token. A link may contain a code but never a token, because
+ * URLs end up in browser history and in logs.
  */
 import { randomBytes } from 'node:crypto'
 import { SkeinError } from '../base/errors.ts'
-import { Shares, type SharedItem } from './shares.ts'
+import { FairQuota, type QuotaItem } from './shares.ts'
 
-/** Long enough to open a link. A guess. */
+/** Long enough to open a link. Untuned. */
 const validMs = 60_000
-/** More than people open at the same time. Beyond that, the caller with the most codes loses its oldest. A guess. */
-const mostCodes = 100
+/** Above this many codes, the caller with the most loses its oldest. Untuned; more than users open at once. */
+const maxCodes = 100
 
 interface Code {
   readonly token: string
   readonly untilMs: number
-  readonly held: SharedItem<string>
+  readonly held: QuotaItem<string>
 }
 
 export class LoginCodes {
   readonly #now: () => number
-  readonly #kept = new Map<string, Code>()
-  readonly #shares = new Shares<string>()
+  readonly #codes = new Map<string, Code>()
+  readonly #shares = new FairQuota<string>()
 
   constructor(now: () => number = () => performance.now()) {
     this.#now = now
@@ -28,23 +28,23 @@ export class LoginCodes {
 
   make(caller: string, token: string): { readonly code: string; readonly validMs: number } {
     const code = randomBytes(24).toString('base64url')
-    this.#kept.set(code, { token, untilMs: this.#now() + validMs, held: this.#shares.hold(caller, code) })
-    const oldest = this.#kept.size > mostCodes ? this.#shares.oldestOfLargest() : undefined
+    this.#codes.set(code, { token, untilMs: this.#now() + validMs, held: this.#shares.hold(caller, code) })
+    const oldest = this.#codes.size > maxCodes ? this.#shares.oldestOfLargest() : undefined
     if (oldest !== undefined) this.#take(oldest.item)
     return { code, validMs }
   }
 
-  /** The token, the first time only. */
+  /** Exchanges a code for its token. Each code works only once. */
   redeem(code: string): string {
-    const kept = this.#take(code)
-    if (kept !== undefined && this.#now() < kept.untilMs) return kept.token
+    const record = this.#take(code)
+    if (record !== undefined && this.#now() < record.untilMs) return record.token
     throw new SkeinError('unauthenticated', 'the code was used before, or is older than a minute')
   }
 
   #take(code: string): Code | undefined {
-    const kept = this.#kept.get(code)
-    if (kept !== undefined) this.#shares.release(kept.held)
-    this.#kept.delete(code)
-    return kept
+    const record = this.#codes.get(code)
+    if (record !== undefined) this.#shares.release(record.held)
+    this.#codes.delete(code)
+    return record
   }
 }

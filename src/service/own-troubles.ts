@@ -1,32 +1,35 @@
-/** The troubles of a node itself, for its probes and for the list of all troubles. An agent that is down must not take a healthy node out of service. */
+/**
+ * The health problems of the node itself, for its probes and for the health report. They exclude agents, because an
+ * agent that is down must not take a healthy node out of service.
+ */
 import { countText, durationText } from '../base/readable.ts'
 import type { Service } from './service.ts'
 
-export interface NodeTrouble {
+export interface NodeProblem {
   readonly kind: 'loss' | 'disk' | 'clock' | 'node'
   readonly says: string
   /** The cause, or the effect on others. */
   readonly more: string
-  /** What to do. */
+  /** The suggested remedy. */
   readonly does: string
-  /** It mends itself. */
+  /** Whether the problem is self-healing. */
   readonly mends: boolean
 }
 
-export function ownTroubles(service: Service): readonly NodeTrouble[] {
+export function ownProblems(service: Service): readonly NodeProblem[] {
   const { node, fleet } = service
   const { state, scrubbed } = node.status()
   const name = service.nameOf(node.id)
   const { offMs } = node.replica.wall
-  const damages = scrubbed?.damages ?? 0
-  const damaged: NodeTrouble = {
+  const corruptCount = scrubbed?.damages ?? 0
+  const corruption: NodeProblem = {
     kind: 'loss',
-    says: `The disk of ${name} has ${countText(damages, 'damaged place')}`,
+    says: `The disk of ${name} has ${countText(corruptCount, 'damaged place')}`,
     more: 'The node fetches the damaged data from others.',
     does: 'Replace the disk.',
     mends: false,
   }
-  const young: NodeTrouble = {
+  const joining: NodeProblem = {
     kind: 'node',
     says: `${name} does not have everything yet`,
     more: 'It copies what the others had when it came.',
@@ -34,20 +37,20 @@ export function ownTroubles(service: Service): readonly NodeTrouble[] {
     mends: true,
   }
   return [
-    ...(damages === 0 ? [] : [damaged]),
-    ...(state === 'open' ? [] : [diskTrouble(name, state)]),
-    ...(offMs === 0 ? [] : [clockTrouble(name, offMs)]),
-    ...(fleet.isJoining ? [young] : []),
+    ...(corruptCount === 0 ? [] : [corruption]),
+    ...(state === 'open' ? [] : [diskProblem(name, state)]),
+    ...(offMs === 0 ? [] : [clockProblem(name, offMs)]),
+    ...(fleet.isJoining ? [joining] : []),
   ]
 }
 
-export function diskTrouble(name: string, state: string): NodeTrouble {
+export function diskProblem(name: string, state: string): NodeProblem {
   const [is, does] = state === 'full' ? ['is full', 'Make room. It goes on by itself.'] : ['fails', 'Replace it.']
   const more = 'The node answers, and takes no writes.'
   return { kind: 'disk', says: `The disk of ${name} ${is}`, more, does, mends: false }
 }
 
-export function clockTrouble(name: string, aheadMs: number): NodeTrouble {
+export function clockProblem(name: string, aheadMs: number): NodeProblem {
   return {
     kind: 'clock',
     says: `The clock of ${name} is ${durationText(Math.abs(aheadMs))} ${aheadMs > 0 ? 'ahead' : 'behind'}`,

@@ -1,9 +1,9 @@
 /** Parameters that several operations share. */
 import { limits } from '../base/limits.ts'
-import { count, object, oneOf, text, truth, type FieldsOf, type Schema, type ValueOf } from '../base/schema.ts'
+import { count, object, oneOf, string, boolean, type FieldsOf, type Schema, type ValueOf } from '../base/schema.ts'
 import type { Paging } from './service.ts'
 import { defaultTimeoutMs, waitPattern } from './waiting.ts'
-import type { VersionConditions, Writing } from './writes.ts'
+import type { VersionConditions, WriteRequest } from './writes.ts'
 
 export const paging: FieldsOf<Paging> = {
   'limit?': {
@@ -12,7 +12,7 @@ export const paging: FieldsOf<Paging> = {
     maximum: limits.pageItems,
     description: `The number of items in a page: 100 by default, at most ${limits.pageItems}.`,
   },
-  'cursor?': { ...text, description: 'The `cursor` of the previous page.' },
+  'cursor?': { ...string, description: 'The `cursor` of the previous page.' },
 }
 
 export const timeoutMs: Schema<number> = count(
@@ -22,27 +22,27 @@ export const timeoutMs: Schema<number> = count(
 
 /** The arguments of a read that must wait for a write on another node. */
 export const afterVersion = {
-  'after?': { ...text, description: 'A version. The answer waits until this node has the writes that it names.' },
+  'after?': { ...string, description: 'A version. The answer waits until this node has the writes that it names.' },
   'timeoutMs?': timeoutMs,
 }
 
 /** Which changes a watch reports, and how. */
-export const watched = {
-  'prefix?': { ...text, description: 'Only entries whose key begins with this prefix.' },
-  'key?': { ...text, description: 'Only this entry.' },
-  'values?': { ...truth, description: 'Include the `value` of each entry, unless it is large or a document.' },
-  'remote?': { ...truth, description: 'Only changes that came from other nodes.' },
+export const watchParameters = {
+  'prefix?': { ...string, description: 'Only entries whose key begins with this prefix.' },
+  'key?': { ...string, description: 'Only this entry.' },
+  'values?': { ...boolean, description: 'Include the `value` of each entry, unless it is large or a document.' },
+  'remote?': { ...boolean, description: 'Only changes that came from other nodes.' },
 }
-const range = object({ space: text, ...watched, 'since?': text })
+const range = object({ space: string, ...watchParameters, 'since?': string })
 export type ChangeRange = ValueOf<typeof range>
 
 /** The author of a write and the reason for it. */
-export const authorship: FieldsOf<Pick<Writing, 'agent' | 'reason'>> = {
-  'agent?': { ...text, description: 'The name of the writing agent. A token already names it.' },
-  'reason?': { ...text, description: 'The reason for the write, shown in history.' },
+export const authorship: FieldsOf<Pick<WriteRequest, 'agent' | 'reason'>> = {
+  'agent?': { ...string, description: 'The name of the writing agent. A token already names it.' },
+  'reason?': { ...string, description: 'The reason for the write, shown in history.' },
 }
 
-export const settling: FieldsOf<Pick<Writing, 'durability' | 'once' | 'wait' | 'timeoutMs'>> = {
+export const writeConcernParameters: FieldsOf<Pick<WriteRequest, 'durability' | 'once' | 'wait' | 'timeoutMs'>> = {
   'durability?': oneOf(['memory', 'os', 'disk']),
   'once?': {
     type: 'integer',
@@ -50,7 +50,7 @@ export const settling: FieldsOf<Pick<Writing, 'durability' | 'once' | 'wait' | '
     description: 'The number of this write in the session of the stream.',
   },
   'wait?': {
-    ...text,
+    ...string,
     pattern: waitPattern,
     examples: ['durable', 'peers:2'],
     description: 'What the answer waits for: `durable` (default), `none`, `peers:k` (k other disks) or `all`.',
@@ -58,9 +58,9 @@ export const settling: FieldsOf<Pick<Writing, 'durability' | 'once' | 'wait' | '
   'timeoutMs?': timeoutMs,
 }
 
-export const writing: FieldsOf<Writing> = {
+export const writeParameters: FieldsOf<WriteRequest> = {
   ...authorship,
-  ...settling,
+  ...writeConcernParameters,
   'ttlMs?': {
     type: 'integer',
     minimum: 1,
@@ -68,7 +68,7 @@ export const writing: FieldsOf<Writing> = {
     description: 'Deletes what was written after this time, unless it was overwritten.',
   },
   'idempotencyKey?': {
-    ...text,
+    ...string,
     minLength: 1,
     maxLength: limits.idempotencyKeyLength,
     description: 'A request that is repeated with the same key within a day is done once, and gets the same answer.',
@@ -76,8 +76,8 @@ export const writing: FieldsOf<Writing> = {
 }
 
 export const versionConditions: FieldsOf<VersionConditions> = {
-  'ifMatch?': { ...text, description: 'Only if the entry has this version on this node; `*`: only if it exists.' },
-  'ifNoneMatch?': { ...text, description: 'Only if the entry has another version; `*`: only if it does not exist.' },
+  'ifMatch?': { ...string, description: 'Only if the entry has this version on this node; `*`: only if it exists.' },
+  'ifNoneMatch?': { ...string, description: 'Only if the entry has another version; `*`: only if it does not exist.' },
 }
 
 export const writeStatuses: Readonly<Record<number, string>> = {

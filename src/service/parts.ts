@@ -1,13 +1,13 @@
 /**
- * Large entries over HTTP. An answer is built in one step that blocks all other requests, so its size is limited.
- * Larger entries are read in parts: a range of cells, or a range of list items.
+ * Paged reads of large entries. A response is built in one step that blocks all other requests, so its size is limited.
+ * Larger entries are read in pages, each a range of cells or of list items.
  */
 import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
 import { CellMap } from '../crdt/cell-map.ts'
 import type { Path, Siblings } from '../crdt/merge-cell.ts'
 import type { Cells, CrdtType } from '../crdt/type.ts'
-import { typeCalled, typeOf } from '../crdt/types/all-types.ts'
+import { requireType, typeOf } from '../crdt/types/all-types.ts'
 import type { StoredEntry } from '../replica/entry.ts'
 import { siblingsOf, stampOf, type EntryRead } from '../node/api/entry-read.ts'
 import type { CellSibling } from '../crdt/handles/access.ts'
@@ -18,38 +18,38 @@ export interface EntryQuery {
   readonly type?: string | undefined
   readonly siblings?: boolean
   readonly newest?: number | undefined
-  /** The number of cells or items in each part. */
+  /** The number of cells or items per page. */
   readonly limit?: number | undefined
   readonly cursor?: string | undefined
 }
 
 /**
- * The listing of an entry that is too large to be included with its value. It is either marked `isLarge` and can be read
- * in parts, or has a failure because its type cannot.
+ * How a listing shows an entry that is too large to include with its value. It is either marked `isLarge` and can be
+ * read in pages, or has a `failure` because its type does not support paging.
  */
 export interface LargeEntry extends Pick<EntryRead, 'key' | 'type' | 'by' | 'version' | 'failure'> {
   readonly value: undefined
   readonly isLarge?: true
 }
 
-export function largeOf(entry: StoredEntry): LargeEntry | undefined {
+export function describeLargeEntry(entry: StoredEntry): LargeEntry | undefined {
   const type = typeOf(entry.types().at(-1) ?? 0)
   const stamp = type && stampOf(entry, type.id)
   if (type === undefined || stamp === undefined) return undefined
-  const shown = type.readsIn === undefined ? ({ failure: 'answer_too_large' } as const) : ({ isLarge: true } as const)
-  return { key: entry.key, type: type.name, ...stamp, value: undefined, ...shown }
+  const marker = type.readsIn === undefined ? ({ failure: 'answer_too_large' } as const) : ({ isLarge: true } as const)
+  return { key: entry.key, type: type.name, ...stamp, value: undefined, ...marker }
 }
 
 /** Counts the cells that the query reads. `newest` limits them to the newest items of a log. */
 function countCells(entry: StoredEntry, { type, newest = Infinity }: EntryQuery): number {
-  const id = type === undefined ? entry.types().at(-1) : typeCalled(type).id
+  const id = type === undefined ? entry.types().at(-1) : requireType(type).id
   return Math.min(entry.count(id ?? 0) ?? 0, newest)
 }
 
 export function isTooLargeToRead(entry: StoredEntry, query: EntryQuery = {}): boolean {
-  const mostCells = query.siblings === true ? limits.readSiblings : limits.readCells
+  const maxCells = query.siblings === true ? limits.readSiblings : limits.readCells
   const isWhole = query.newest === undefined
-  return countCells(entry, query) > mostCells || (isWhole && entry.heldBytes > limits.readBytes)
+  return countCells(entry, query) > maxCells || (isWhole && entry.heldBytes > limits.readBytes)
 }
 
 export function checkSize(entry: StoredEntry, query: EntryQuery): void {
@@ -57,8 +57,8 @@ export function checkSize(entry: StoredEntry, query: EntryQuery): void {
   const { key, heldBytes: sizeBytes } = entry
   const cells = countCells(entry, query)
   const mostCells = query.siblings === true ? limits.readSiblings : limits.readCells
-  const what = `${key} has ${cells} cells in ${sizeBytes} bytes, and one answer takes ${mostCells} cells in ${limits.readBytes} bytes`
-  throw new SkeinError('answer_too_large', `${what}: read it in pages, with limit and cursor`, {
+  const message = `${key} has ${cells} cells in ${sizeBytes} bytes, and one answer takes ${mostCells} cells in ${limits.readBytes} bytes`
+  throw new SkeinError('answer_too_large', `${message}: read it in pages, with limit and cursor`, {
     key,
     cells,
     sizeBytes,
@@ -67,38 +67,38 @@ export function checkSize(entry: StoredEntry, query: EntryQuery): void {
   })
 }
 
-/** The position after which the next part begins: the path of a cell, or a number of items. */
-export type PartPlace = Path | number
+/** The position after which the next page begins: the path of a cell, or a number of items. */
+export type EntryPagePosition = Path | number
 
-interface Part {
-  /** The items in this part. Undefined if the type has no items, or if only its siblings can be read in parts. */
+interface EntryPage {
+  /** The items in this page. Undefined if the type has no items, or if only its siblings can be paged. */
   readonly value: readonly unknown[] | undefined
   readonly siblings: readonly CellSibling[] | undefined
-  /** Undefined in the last part. */
-  readonly next: PartPlace | undefined
+  /** Undefined on the last page. */
+  readonly next: EntryPagePosition | undefined
 }
 
-interface PartQuery {
+interface EntryPageQuery {
   readonly type: string | undefined
   readonly siblings: boolean
-  readonly after: PartPlace | undefined
+  readonly after: EntryPagePosition | undefined
   readonly limit: number
 }
 
-export function readPart(
+export function readEntryPage(
   entry: StoredEntry,
-  query: PartQuery,
-): (Part & Pick<EntryRead, 'key' | 'type' | 'by' | 'version'>) | undefined {
-  const type = query.type === undefined ? typeOf(entry.types().at(-1) ?? 0) : typeCalled(query.type)
+  query: EntryPageQuery,
+): (EntryPage & Pick<EntryRead, 'key' | 'type' | 'by' | 'version'>) | undefined {
+  const type = query.type === undefined ? typeOf(entry.types().at(-1) ?? 0) : requireType(query.type)
   const stamp = type && stampOf(entry, type.id)
   if (type === undefined || stamp === undefined) return undefined
   const cells = entry.cells(type.id)
-  const part =
-    type.readsIn === 'items' && !query.siblings ? someItems(type, cells, query) : someCells(type, cells, query)
-  return { key: entry.key, type: type.name, ...stamp, ...part }
+  const page =
+    type.readsIn === 'items' && !query.siblings ? readItemPage(type, cells, query) : readCellPage(type, cells, query)
+  return { key: entry.key, type: type.name, ...stamp, ...page }
 }
 
-function someItems(type: CrdtType, cells: Cells, { after, limit }: PartQuery): Part {
+function readItemPage(type: CrdtType, cells: Cells, { after, limit }: EntryPageQuery): EntryPage {
   const from = typeof after === 'number' ? after : 0
   const all = type.read(cells).value as readonly unknown[]
   let to = from
@@ -108,24 +108,24 @@ function someItems(type: CrdtType, cells: Cells, { after, limit }: PartQuery): P
   return { value: all.slice(from, to), siblings: undefined, next: to < all.length ? to : undefined }
 }
 
-function someCells(type: CrdtType, cells: Cells, { after, limit, siblings }: PartQuery): Part {
+function readCellPage(type: CrdtType, cells: Cells, { after, limit, siblings }: EntryPageQuery): EntryPage {
   const from = typeof after === 'string' ? after : ''
-  const found: (readonly [Path, Siblings])[] = []
+  const page: (readonly [Path, Siblings])[] = []
   let sizeBytes = 0
   let next: Path | undefined
   for (const cell of cells.all(from)) {
     if (cell[0] === from) continue
-    if (found.length >= limit || sizeBytes >= limits.pageBytes) {
-      next = found.at(-1)?.[0]
+    if (page.length >= limit || sizeBytes >= limits.pageBytes) {
+      next = page.at(-1)?.[0]
       break
     }
-    found.push(cell)
+    page.push(cell)
     for (const { value } of cell[1]) sizeBytes += value.length
   }
-  const some = new CellMap(cells.key, new Map(found))
+  const pageCells = new CellMap(cells.key, new Map(page))
   return {
-    value: type.readsIn === 'cells' ? (type.read(some).value as readonly unknown[]) : undefined,
-    siblings: siblings ? siblingsOf(some) : undefined,
+    value: type.readsIn === 'cells' ? (type.read(pageCells).value as readonly unknown[]) : undefined,
+    siblings: siblings ? siblingsOf(pageCells) : undefined,
     next,
   }
 }

@@ -3,7 +3,7 @@
  * place that assigns a status to a code.
  */
 import { SkeinError, errorTable, type ErrorCode } from '../base/errors.ts'
-import { anything, mapOf, object, text, truth, whole, type ValueOf } from '../base/schema.ts'
+import { anything, mapOf, object, string, boolean, integer, type ValueOf } from '../base/schema.ts'
 
 /**
  * The HTTP status of each code. Codes that are missing here are server failures: 503 if a retry may help, otherwise
@@ -67,33 +67,36 @@ export const statusOf: Readonly<Partial<Record<ErrorCode, number>>> = {
 
 export const problem = object(
   {
-    type: { ...text, description: 'A URN that contains the code.' },
-    title: { ...text, description: 'What the code means, the same for each of its errors.' },
-    status: whole,
-    detail: { ...text, description: 'What happened this time.' },
-    code: text,
-    state: { ...text, description: 'What happened to the stored state, for example whether the write was applied.' },
-    retryable: { ...truth, description: 'The very same request may succeed later.' },
-    action: { ...text, description: 'What to do.' },
+    type: { ...string, description: 'A URN that contains the code.' },
+    title: { ...string, description: 'What the code means, the same for each of its errors.' },
+    status: integer,
+    detail: { ...string, description: 'What happened this time.' },
+    code: string,
+    state: { ...string, description: 'What happened to the stored state, for example whether the write was applied.' },
+    retryable: { ...boolean, description: 'The very same request may succeed later.' },
+    action: { ...string, description: 'What to do.' },
     'details?': { ...mapOf(anything), description: 'More about this case, for machines.' },
   },
   'Problem details (RFC 9457). `code` is stable: docs/reference/errors.md lists the codes.',
 )
 export interface ProblemDetails extends ValueOf<typeof problem> {}
 
-/** A longer message repeats a long argument, and so do its details. A guess: more than a list of all operations has. */
-const mostCharacters = 5_000
+/**
+ * Longer messages are truncated and lose their details, because both merely echo a long argument. Untuned; longer than
+ * a list of all operations.
+ */
+const maxMessageLength = 5_000
 
 export function problemOf(error: unknown): ProblemDetails {
-  if (!(error instanceof SkeinError)) return internal
+  if (!(error instanceof SkeinError)) return internalError
   const { meaning, state, retry, action } = errorTable[error.code]
-  const isLong = error.message.length > mostCharacters
+  const isLong = error.message.length > maxMessageLength
   const details = !isLong && Object.keys(error.details).length > 0 ? { details: error.details } : {}
   return {
     type: `urn:skein:error:${error.code}`,
     title: meaning,
     status: statusOf[error.code] ?? (retry ? 503 : 500),
-    detail: isLong ? `${error.message.slice(0, mostCharacters)}…` : error.message,
+    detail: isLong ? `${error.message.slice(0, maxMessageLength)}…` : error.message,
     code: error.code,
     state,
     retryable: retry,
@@ -103,7 +106,7 @@ export function problemOf(error: unknown): ProblemDetails {
 }
 
 /** The response to an unexpected error. It omits the error's own message, which may contain anything. */
-const internal: ProblemDetails = {
+const internalError: ProblemDetails = {
   type: 'urn:skein:error:internal',
   title: 'The server failed in a way that nobody foresaw.',
   status: 500,

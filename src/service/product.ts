@@ -1,30 +1,31 @@
 /**
- * A product is all that belongs to one noun, in a folder of `packages`. This is what it adds to a node. `src/products.ts` lists them, and no other file of
- * `src` names one. A product loads nothing by itself: an embedded node needs only its part, and a server also its operations.
+ * A plugin holds everything that belongs to one feature, in a folder of `packages`. This interface describes what it
+ * adds to a node. `src/products.ts` lists the plugins, and no other file in `src` refers to one. Plugins load lazily:
+ * an embedded node needs only their hooks, and a server also their operations.
  */
-import type { MakePart } from '../node/part.ts'
+import type { NodeHooksFactory } from '../node/part.ts'
 import type { Tool } from './mcp/tool.ts'
 import type { OperationTypes } from './operation.ts'
 
-export interface Product {
-  /** The name of its folder, and of its set of tools. */
+export interface Plugin {
+  /** The name of its folder and of its tool set. */
   readonly name: string
-  /** What programs can ask of a node about it: over HTTP, the stream and MCP, with one table for all of them. */
+  /** The operations that it adds. One registry serves HTTP, the stream and MCP. */
   readonly operations: () => Promise<readonly OperationTypes<unknown, unknown, unknown>[]>
-  /** For agents that speak MCP. */
+  /** Its MCP tools. */
   readonly tools?: ToolSet
-  /** For each node: what hears of every change. */
+  /** Hooks that are instantiated for each node and notified of every change. */
   readonly part?: {
-    /** The options of `openNode` that it takes. */
+    /** The options of `openNode` that it consumes. */
     readonly options: readonly string[]
-    make(options: object): Promise<MakePart>
+    make(options: object): Promise<NodeHooksFactory>
   }
 }
 
 export interface ToolSet {
   readonly list: () => Promise<readonly Tool[]>
-  /** Its purpose, told only to agents that have the set. */
+  /** Usage instructions, shown only to agents that have the set. */
   readonly use?: string
-  /** The space in which its tools work. Without one, it is that which all agents share. */
+  /** The space in which its tools work. Defaults to the space that all agents share. */
   readonly space?: string
 }

@@ -1,7 +1,8 @@
-/** The rights that a caller can have, and how they are written. */
+/** The permissions that a caller can have, and their text syntax. */
 /**
- * `work` allows taking tasks and finishing them, and `spend` spending from budgets, which `write` includes. `run` allows changes of records that say
- * which programs run on a host. `admin` covers spaces and the node itself, includes `run`, and does not include the other rights.
+ * `work` allows taking and finishing tasks. `spend` allows spending from budgets, and is implied by `write`. `run`
+ * allows changing the records that determine which processes run on a host. `admin` covers spaces and the node itself;
+ * it implies `run`, but none of the other permissions.
  */
 export const rights = ['read', 'write', 'work', 'spend', 'resolve', 'run', 'admin'] as const
 export type Right = (typeof rights)[number]
@@ -16,11 +17,11 @@ export interface Grant {
   readonly isKey?: boolean
 }
 
-/** Reads `RIGHTS[:SPACE[/PREFIX]]`. Undefined if the text is something else. */
-export function grantIn(written: string): (Partial<Grant> & Pick<Grant, 'rights'>) | undefined {
-  const [, list = '', space, prefix] = /^([a-z,]+)(?::([^/]+)(?:\/(.*))?)?$/.exec(written) ?? []
-  const wanted = list.split(',')
-  const isRight = (word: string): word is Right => (rights as readonly string[]).includes(word)
-  if (!wanted.every(isRight)) return undefined
-  return { rights: wanted, ...(space !== undefined && { space }), ...(prefix !== undefined && { prefix }) }
+/** Parses `RIGHTS[:SPACE[/PREFIX]]`. Returns undefined if the text does not match. */
+export function parseGrant(input: string): (Partial<Grant> & Pick<Grant, 'rights'>) | undefined {
+  const [, list = '', space, prefix] = /^([a-z,]+)(?::([^/]+)(?:\/(.*))?)?$/.exec(input) ?? []
+  const names = list.split(',')
+  const isPermission = (word: string): word is Right => (rights as readonly string[]).includes(word)
+  if (!names.every(isPermission)) return undefined
+  return { rights: names, ...(space !== undefined && { space }), ...(prefix !== undefined && { prefix }) }
 }

@@ -1,51 +1,54 @@
 /**
- * Answers to clients of the stream, kept until the client confirms them. If an answer is lost with its connection, the
- * client sends the write again and receives the kept answer; the write is not repeated.
+ * Stream sessions make writes exactly-once across reconnects. The node retains the response to each write until the
+ * client confirms it. If a response is lost with its connection, the client resends the write and receives the retained
+ * response; the write is not executed again.
  *
- * A client numbers its writes and reports up to which number it has the answers. So only answers in flight are kept,
- * and none that is still needed is dropped because of its age or number. If there is no room for another answer, the
- * write is refused.
+ * A client numbers its writes, and reports the number up to which it has received responses. Only responses in flight
+ * are therefore retained, and none that is still needed is dropped because of age or count. If there is no capacity for
+ * another response, the write is rejected.
  *
- * Each row on disk holds some dozens of answers. It is written in the same batch as their writes, so after a crash
- * either both exist or neither. Peers never see these rows.
+ * Each row on disk holds a few dozen responses. It is written in the same batch as their writes, so after a crash
+ * either both exist or neither does. These rows are not replicated.
  */
 import { fromUtf8 } from '../base/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
-import { encodeValue, valueIn } from '../base/msgpack.ts'
+import { encodeValue, tryDecodeValue } from '../base/msgpack.ts'
 import { localKey } from '../replica/row-keys.ts'
 import type { SkeinNode } from '../node/node.ts'
-import type { Replayed } from './idempotency.ts'
-import { Shares, type SharedItem } from './shares.ts'
+import type { ReplayedResponse } from './idempotency.ts'
+import { FairQuota, type QuotaItem } from './shares.ts'
 import { roughSize, type Value } from '../base/value.ts'
 
 const rowPrefix = 'http/session/'
-/** Answers in one row. Each batch rewrites the rows that it adds to. A guess. */
-const rowAnswers = 64
+/** Responses per row. Each batch rewrites the rows that it adds to. Untuned. */
+const responsesPerRow = 64
 const namePattern = /^[\w-]{8,64}$/
 const dayMs = 24 * 60 * 60 * 1000
-/** The retry delay for a write that was refused for lack of room. A guess: clients confirm several times a second. */
+/**
+ * The retry delay for a write that was rejected for lack of capacity. Untuned; clients confirm several times a second.
+ */
 const retryAfterMs = 1000
 /**
- * Answers for a client that has been disconnected for this long may be dropped when room is needed. A guess: a live
- * client reconnects within seconds.
+ * The responses of a client that has been disconnected for this long may be evicted. Untuned; a live client reconnects
+ * within seconds.
  */
-const goneMs = 60_000
-/** Sessions that are remembered, with or without answers. A guess: another 2 MB. */
-const mostSessions = 4 * limits.sessions
+const evictableAfterMs = 60_000
+/** Maximum number of sessions remembered, with or without responses. Untuned; costs another 2 MB. */
+const maxSessions = 4 * limits.sessions
 
-/** Callers store no more bytes in normal use, even if the last answer of each is large. */
-const mostKept = 2 * limits.sessionBytes
+/** Limit on the bytes loaded at startup. Normal use stays below it, even if each caller's last response is large. */
+const maxLoadedBytes = 2 * limits.sessionBytes
 
-interface Kept {
+interface RetainedResponse {
   readonly answer: Value
-  readonly held: SharedItem<number>
-  /** The batch that stores both the answer and its write. */
+  readonly held: QuotaItem<number>
+  /** The batch that stores both the response and its write. */
   readonly batch: number
 }
 
-/** The number of a write and its answer. Without an answer: those up to this number were dropped. */
-type KeptAnswer = readonly [number: number, answer?: Value]
+/** The number of a write and its response. Without a response, it records that all up to this number were evicted. */
+type StoredResponse = readonly [number: number, answer?: Value]
 
 export class StreamSession {
   readonly name: string
@@ -53,20 +56,20 @@ export class StreamSession {
   atMs: number
   readonly #node: SkeinNode
   readonly #sessions: Sessions
-  /** Answers by row, and within a row by the number of the write. */
-  readonly #rows = new Map<number, Map<number, Kept>>()
+  /** Responses by row, and within a row by write number. */
+  readonly #rows = new Map<number, Map<number, RetainedResponse>>()
   /** The number of connections that use this session. */
   users = 0
   #confirmed = 0
-  #forgotten = 0
+  #evictedUpTo = 0
   /**
-   * The first write that was refused for lack of room. Later writes are refused too, until this one is sent again or
+   * The first write that was rejected for lack of capacity. Later writes are rejected too, until this one is resent or
    * confirmed.
    */
-  #refused = Infinity
+  #firstRejected = Infinity
   size = 0
-  /** The row that the current batch already writes. */
-  #asked = { batch: 0, row: -1 }
+  /** The row most recently added to a batch, and that batch. */
+  #lastScheduled = { batch: 0, row: -1 }
 
   constructor(node: SkeinNode, sessions: Sessions, name: string, atMs: number) {
     this.#node = node
@@ -77,11 +80,11 @@ export class StreamSession {
   }
 
   /**
-   * Returns the kept answer, or undefined if the write is new. Throws if the answer was dropped, or if there is no room
-   * for another one.
+   * Returns the retained response, or undefined if the write is new. Throws if the response was evicted, or if there is
+   * no capacity for another one.
    */
-  replay(number: number): Replayed | undefined {
-    if (number <= this.#forgotten) {
+  replay(number: number): ReplayedResponse | undefined {
+    if (number <= this.#evictedUpTo) {
       throw new SkeinError(
         'unanswered',
         `the answer to write ${number} is gone: the client was away, and others needed the room`,
@@ -90,118 +93,123 @@ export class StreamSession {
     if (number <= this.#confirmed) {
       throw new SkeinError('invalid_argument', `write ${number} of this session was confirmed`, { argument: 'number' })
     }
-    const kept = this.kept(number)
-    if (kept !== undefined) return kept
+    const response = this.kept(number)
+    if (response !== undefined) return response
     if (this.size >= limits.sessionAnswers) {
       throw new SkeinError('rate_limited', `confirm answers: ${this.size} of this session are kept`)
     }
     const sessions = this.#sessions
     if (sessions.isFullFor(this.caller)) sessions.clear(this.caller)
-    if (number > this.#refused || sessions.isFullFor(this.caller)) {
-      this.#refused = Math.min(this.#refused, number)
+    if (number > this.#firstRejected || sessions.isFullFor(this.caller)) {
+      this.#firstRejected = Math.min(this.#firstRejected, number)
       throw new SkeinError('rate_limited', 'confirm answers: those that are kept take too many bytes', { retryAfterMs })
     }
-    if (number === this.#refused) this.#refused = Infinity
+    if (number === this.#firstRejected) this.#firstRejected = Infinity
     return undefined
   }
 
-  kept(number: number): Replayed | undefined {
-    const kept = this.#rows.get(rowOf(number))?.get(number)
-    return kept && { answer: kept.answer, durable: () => this.#node.whenStored(kept.batch) }
+  kept(number: number): ReplayedResponse | undefined {
+    const retained = this.#rows.get(rowOf(number))?.get(number)
+    return retained && { answer: retained.answer, durable: () => this.#node.whenStored(retained.batch) }
   }
 
   /** Must run in the same synchronous step as the write. */
   keep(number: number, answer: Value): void {
     const row = rowOf(number)
-    let kept = this.#rows.get(row)
-    if (kept === undefined) this.#rows.set(row, (kept = new Map<number, Kept>()))
+    let responses = this.#rows.get(row)
+    if (responses === undefined) this.#rows.set(row, (responses = new Map<number, RetainedResponse>()))
     const { replica } = this.#node
     const { batch } = replica
-    // Keep the row only once for each batch: it is encoded when the batch is written, with all answers until then.
-    if (this.#asked.batch !== batch || this.#asked.row !== row) {
-      this.#asked = { batch, row }
+    // Schedule the row only once per batch. It is encoded when the batch is written, and then includes all responses so
+    // far.
+    if (this.#lastScheduled.batch !== batch || this.#lastScheduled.row !== row) {
+      this.#lastScheduled = { batch, row }
       this.#store(row)
     }
-    this.#put(kept, number, answer, batch)
+    this.#put(responses, number, answer, batch)
   }
 
   #store(row: number): void {
-    const batch = this.#node.replica.keep(this.#key(row), () => this.#row(row))
+    const batch = this.#node.replica.keep(this.#key(row), () => this.#encodeRow(row))
     this.#node.wrote(batch, 'memory')
   }
 
-  #put(kept: Map<number, Kept>, number: number, answer: Value, batch: number): void {
-    kept.set(number, { answer, batch, held: this.#sessions.room.hold(this.caller, number, roughSize(answer)) })
+  #put(responses: Map<number, RetainedResponse>, number: number, answer: Value, batch: number): void {
+    responses.set(number, { answer, batch, held: this.#sessions.room.hold(this.caller, number, roughSize(answer)) })
     this.size++
   }
 
-  /** The client has all answers up to this number and will not send those writes again. */
+  /** Records that the client has all responses up to this number, and will not resend those writes. */
   confirm(upTo: number): void {
     if (upTo <= this.#confirmed) return
     this.#confirmed = upTo
-    if (upTo >= this.#refused) this.#refused = Infinity
-    for (const [row, kept] of this.#rows) {
-      if ((row + 1) * rowAnswers - 1 <= upTo) this.#drop(row, kept)
-      else if (row * rowAnswers <= upTo) this.#forget(kept, upTo)
+    if (upTo >= this.#firstRejected) this.#firstRejected = Infinity
+    for (const [row, responses] of this.#rows) {
+      if ((row + 1) * responsesPerRow - 1 <= upTo) this.#drop(row, responses)
+      else if (row * responsesPerRow <= upTo) this.#release(responses, upTo)
     }
     this.atMs = this.#node.now()
   }
 
   /** @internal Loads a row from disk. */
-  load(row: number, answers: readonly KeptAnswer[]): void {
-    const kept = new Map<number, Kept>()
-    this.#rows.set(row, kept)
+  load(row: number, answers: readonly StoredResponse[]): void {
+    const responses = new Map<number, RetainedResponse>()
+    this.#rows.set(row, responses)
     for (const [number, answer] of answers) {
-      if (answer === undefined) this.#forgotten = Math.max(this.#forgotten, number)
-      else this.#put(kept, number, answer, 0)
+      if (answer === undefined) this.#evictedUpTo = Math.max(this.#evictedUpTo, number)
+      else this.#put(responses, number, answer, 0)
     }
   }
 
   /**
-   * Drops the answers of a disconnected client because others need the room. If the client returns and repeats one of
-   * those writes, it receives the error `unanswered`.
+   * Evicts the responses of a disconnected client to free capacity. If the client returns and retries one of those
+   * writes, it gets the error `unanswered`.
    */
   forget(): void {
     if (this.size === 0) return
-    for (const kept of this.#rows.values()) this.#forgotten = Math.max(this.#forgotten, ...kept.keys())
+    for (const responses of this.#rows.values()) this.#evictedUpTo = Math.max(this.#evictedUpTo, ...responses.keys())
     this.end()
-    const row = rowOf(this.#forgotten)
+    const row = rowOf(this.#evictedUpTo)
     this.#rows.set(row, new Map())
     this.#store(row)
   }
 
   end(): void {
-    for (const [row, kept] of this.#rows) this.#drop(row, kept)
+    for (const [row, responses] of this.#rows) this.#drop(row, responses)
   }
 
-  /** Whether the client has all of its answers. */
+  /** Whether the client has received all of its responses. */
   get isIdle(): boolean {
-    if (this.#forgotten > this.#confirmed) return false
-    for (const kept of this.#rows.values()) for (const number of kept.keys()) if (number > this.#confirmed) return false
+    if (this.#evictedUpTo > this.#confirmed) return false
+    for (const responses of this.#rows.values())
+      for (const number of responses.keys()) if (number > this.#confirmed) return false
     return true
   }
 
-  /** The row on disk is deleted only once all its answers are confirmed. */
-  #forget(kept: Map<number, Kept>, upTo: number): void {
-    for (const [number, { held }] of kept) {
+  /** Releases responses from memory. The row on disk is deleted only once all its responses are confirmed. */
+  #release(responses: Map<number, RetainedResponse>, upTo: number): void {
+    for (const [number, { held }] of responses) {
       if (number > upTo) continue
-      kept.delete(number)
+      responses.delete(number)
       this.#sessions.room.release(held)
       this.size--
     }
   }
 
-  #drop(row: number, kept: Map<number, Kept>): void {
-    this.#forget(kept, Infinity)
+  #drop(row: number, responses: Map<number, RetainedResponse>): void {
+    this.#release(responses, Infinity)
     this.#rows.delete(row)
-    this.#asked = { batch: 0, row: -1 }
+    this.#lastScheduled = { batch: 0, row: -1 }
     this.#node.wrote(this.#node.replica.keep(this.#key(row), undefined), 'memory')
   }
 
-  #row(row: number): Uint8Array | undefined {
-    const kept = this.#rows.get(row)
-    const forgotten = rowOf(this.#forgotten) === row ? [[this.#forgotten]] : []
-    return kept && encodeValue([this.atMs, ...forgotten, ...[...kept].map(([number, { answer }]) => [number, answer])])
+  #encodeRow(row: number): Uint8Array | undefined {
+    const responses = this.#rows.get(row)
+    const evicted = rowOf(this.#evictedUpTo) === row ? [[this.#evictedUpTo]] : []
+    return (
+      responses &&
+      encodeValue([this.atMs, ...evicted, ...[...responses].map(([number, { answer }]) => [number, answer])])
+    )
   }
 
   #key(row: number): Uint8Array {
@@ -213,8 +221,8 @@ export class Sessions {
   readonly #node: SkeinNode
   /** Ordered by last use, the most recent last. */
   readonly #all = new Map<string, StreamSession>()
-  /** @internal The bytes of all kept answers. */
-  readonly room: Shares<number> = new Shares<number>()
+  /** @internal Accounts for the bytes of all retained responses. */
+  readonly room: FairQuota<number> = new FairQuota<number>()
 
   private constructor(node: SkeinNode) {
     this.#node = node
@@ -228,7 +236,7 @@ export class Sessions {
         const name = fromUtf8(key.subarray(prefix.length))
         const at = name.lastIndexOf('/')
         const row = fromRow(bytes)
-        if (row === undefined || row.atMs < node.now() - dayMs || sessions.room.size >= mostKept) {
+        if (row === undefined || row.atMs < node.now() - dayMs || sessions.room.size >= maxLoadedBytes) {
           node.replica.keep(key, undefined)
           continue
         }
@@ -237,8 +245,7 @@ export class Sessions {
         session.load(Number.parseInt(name.slice(at + 1), 36), row.answers)
       }
     }
-    for (const session of [...sessions.#all.values()].sort((one, other) => one.atMs - other.atMs))
-      sessions.#last(session)
+    for (const session of [...sessions.#all.values()].sort((a, b) => a.atMs - b.atMs)) sessions.#touch(session)
     return sessions
   }
 
@@ -249,25 +256,25 @@ export class Sessions {
         argument: 'session',
       })
     }
-    const whole = `${caller}/${name}`
-    const session = this.#get(whole, this.#node.now())
-    this.#last(session)
+    const qualifiedName = `${caller}/${name}`
+    const session = this.#get(qualifiedName, this.#node.now())
+    this.#touch(session)
     session.users++
     if (this.#all.size > limits.sessions) this.#trim()
     return session
   }
 
-  /** Called when a connection ends. The session is deleted if its client has all answers. */
+  /** Called when a connection ends. The session is deleted if its client has all responses. */
   leave(session: StreamSession): void {
     session.users--
     session.atMs = this.#node.now()
-    if (session.users > 0 || !session.isIdle) return this.#last(session)
+    if (session.users > 0 || !session.isIdle) return this.#touch(session)
     session.end()
     this.#all.delete(session.name)
   }
 
   /** Marks the session as the most recently used one. */
-  #last(session: StreamSession): void {
+  #touch(session: StreamSession): void {
     this.#all.delete(session.name)
     this.#all.set(session.name, session)
   }
@@ -278,54 +285,66 @@ export class Sessions {
     return session
   }
 
-  /** @internal A caller may use at most as much as is still free. So no caller can take all the room from the others. */
+  /** @internal A caller may use at most as much as is still free, so that no caller can starve the others. */
   isFullFor(caller: string): boolean {
     return this.room.sizeOf(caller) + this.room.size >= limits.sessionBytes
   }
 
-  /** @internal Makes room for a caller by dropping answers of its disconnected clients, the longest disconnected first. */
+  /**
+   * @internal Frees capacity for a caller by evicting the responses of its disconnected clients, longest disconnected
+   * first.
+   */
   clear(caller: string): void {
-    const before = this.#node.now() - goneMs
+    const cutoffMs = this.#node.now() - evictableAfterMs
     for (const [name, session] of this.#all) {
       if (!this.isFullFor(caller)) return
-      if (session.users === 0 && session.atMs <= before && name.startsWith(`${caller}/`)) session.forget()
+      if (session.users === 0 && session.atMs <= cutoffMs && name.startsWith(`${caller}/`)) session.forget()
     }
   }
 
   /**
-   * Drops the answers of unused sessions of the caller that has the most of them. So a caller that opens many sessions loses its own,
-   * not those of callers with fewer. A client that returns gets an error: without its session, a repeated write would be done again.
+   * Evicts the responses of idle sessions of the caller that has the most, so that a caller that opens many sessions
+   * loses its own rather than those of others. A client that returns gets an error, because without its session a
+   * retried write would be executed again.
    */
   #trim(): void {
-    const answering = [...this.#all.values()].filter(({ size }) => size > 0)
-    for (const session of mostOfOne(answering).slice(0, Math.max(0, answering.length - limits.sessions)))
+    const withResponses = [...this.#all.values()].filter(({ size }) => size > 0)
+    for (const session of unusedOfLargestCaller(withResponses).slice(
+      0,
+      Math.max(0, withResponses.length - limits.sessions),
+    ))
       session.forget()
-    for (const session of mostOfOne(this.#all.values()).slice(0, Math.max(0, this.#all.size - mostSessions))) {
+    for (const session of unusedOfLargestCaller(this.#all.values()).slice(
+      0,
+      Math.max(0, this.#all.size - maxSessions),
+    )) {
       session.end()
       this.#all.delete(session.name)
     }
   }
 }
 
-/** The unused sessions of the caller that has the most of them, in their order. */
-function mostOfOne(sessions: Iterable<StreamSession>): readonly StreamSession[] {
-  const left = Map.groupBy(sessions, ({ users, caller }) => (users === 0 ? caller : undefined))
-  left.delete(undefined)
-  const [most = []] = [...left.values()].toSorted((one, other) => other.length - one.length)
-  return most
+/** Returns the unused sessions of the caller that has the most, in their original order. */
+function unusedOfLargestCaller(sessions: Iterable<StreamSession>): readonly StreamSession[] {
+  const byCaller = Map.groupBy(sessions, ({ users, caller }) => (users === 0 ? caller : undefined))
+  byCaller.delete(undefined)
+  const [largest = []] = [...byCaller.values()].toSorted((a, b) => b.length - a.length)
+  return largest
 }
 
 function rowOf(number: number): number {
-  return Math.floor(number / rowAnswers)
+  return Math.floor(number / responsesPerRow)
 }
 
 /** Undefined if the row has an unknown format. */
-function fromRow(bytes: Uint8Array): { readonly atMs: number; readonly answers: readonly KeptAnswer[] } | undefined {
-  const parts = valueIn(bytes)
+function fromRow(
+  bytes: Uint8Array,
+): { readonly atMs: number; readonly answers: readonly StoredResponse[] } | undefined {
+  const parts = tryDecodeValue(bytes)
   if (!Array.isArray(parts)) return undefined
   const [atMs, ...answers] = parts as readonly Value[]
-  if (typeof atMs !== 'number' || !answers.every((one) => Array.isArray(one) && typeof one[0] === 'number')) {
+  if (typeof atMs !== 'number' || !answers.every((item) => Array.isArray(item) && typeof item[0] === 'number')) {
     return undefined
   }
-  return { atMs, answers: answers as unknown as readonly KeptAnswer[] }
+  return { atMs, answers: answers as unknown as readonly StoredResponse[] }
 }

@@ -8,7 +8,7 @@ import { openNode } from '../node/open/open.ts'
 import { authority, certificateOf } from '../../test/support/transport/certificates.test-kit.ts'
 import { TokenStore } from './tokens.ts'
 import { served, temporary, type Served } from '../../test/support/service/http/server.test-kit.ts'
-import { Shares } from './shares.ts'
+import { FairQuota } from './shares.ts'
 import { StreamClient } from '../../test/support/service/http/stream.test-kit.ts'
 
 // The real numbers would take a minute.
@@ -53,7 +53,7 @@ function opened(
 }
 
 test('the caller that holds the most gives up its oldest item first', () => {
-  const shares = new Shares<string>()
+  const shares = new FairQuota<string>()
   const first = shares.hold('a', 'a1')
   shares.hold('a', 'a2', 2)
   shares.hold('b', 'b1')

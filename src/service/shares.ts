@@ -1,18 +1,22 @@
 /**
- * Shares a limited resource fairly between callers: connections, streams, kept answers. When it runs out, the caller
- * that holds the most gives up its oldest item. So a caller never loses an item to one that holds more.
+ * Fair sharing of a limited resource among callers, such as connections, streams or cached responses. When the resource
+ * runs out, the caller that holds the most has its oldest item evicted, so a caller never loses an item to one that
+ * holds more.
  */
 import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
 
-export interface SharedItem<Item> {
+export interface QuotaItem<Item> {
   readonly caller: string
   readonly item: Item
   readonly size: number
 }
 
-/** An item in the linked list of one caller, ordered by age. A `Set` looks past all deleted items to find its oldest. */
-interface Link<Item> extends SharedItem<Item> {
+/**
+ * A node in one caller's linked list of items, ordered by age. A `Set` would have to skip all deleted items to find its
+ * oldest.
+ */
+interface Link<Item> extends QuotaItem<Item> {
   older: Link<Item> | undefined
   newer: Link<Item> | undefined
   isHeld: boolean
@@ -24,11 +28,11 @@ interface Share<Item> {
   newest: Link<Item>
 }
 
-export class Shares<Item> {
+export class FairQuota<Item> {
   size = 0
   readonly #callers = new Map<string, Share<Item>>()
 
-  hold(caller: string, item: Item, size: number = 1): SharedItem<Item> {
+  hold(caller: string, item: Item, size: number = 1): QuotaItem<Item> {
     const share = this.#callers.get(caller)
     const link: Link<Item> = { caller, item, size, older: share?.newest, newer: undefined, isHeld: true }
     if (share === undefined) this.#callers.set(caller, { size, oldest: link, newest: link })
@@ -42,31 +46,31 @@ export class Shares<Item> {
   }
 
   /** Releasing an item twice has no effect. */
-  release(held: SharedItem<Item>): void {
-    const link = held as Link<Item>
-    const share = this.#callers.get(held.caller)
+  release(quotaItem: QuotaItem<Item>): void {
+    const link = quotaItem as Link<Item>
+    const share = this.#callers.get(quotaItem.caller)
     if (share === undefined || !link.isHeld) return
     link.isHeld = false
     const { older, newer } = link
-    if (older === undefined && newer === undefined) this.#callers.delete(held.caller)
+    if (older === undefined && newer === undefined) this.#callers.delete(quotaItem.caller)
     if (older === undefined) share.oldest = newer ?? share.oldest
     else older.newer = newer
     if (newer === undefined) share.newest = older ?? share.newest
     else newer.older = older
-    share.size -= held.size
-    this.size -= held.size
+    share.size -= quotaItem.size
+    this.size -= quotaItem.size
   }
 
   sizeOf(caller: string): number {
     return this.#callers.get(caller)?.size ?? 0
   }
 
-  oldestOf(caller: string): SharedItem<Item> | undefined {
+  oldestOf(caller: string): QuotaItem<Item> | undefined {
     return this.#callers.get(caller)?.oldest
   }
 
   /** The oldest item of the caller that holds the most. */
-  oldestOfLargest(): SharedItem<Item> | undefined {
+  oldestOfLargest(): QuotaItem<Item> | undefined {
     let largest: Share<Item> | undefined
     for (const share of this.#callers.values()) if (share.size > (largest?.size ?? 0)) largest = share
     return largest?.oldest
@@ -78,45 +82,45 @@ export class Shares<Item> {
   }
 }
 
-/** A fixed number of places. */
-export class Places {
-  readonly #what: string
+/** A fixed number of slots, shared fairly among callers. */
+export class Slots {
+  readonly #resource: string
   readonly #count: number
-  readonly #shares = new Shares<() => void>()
+  readonly #quota = new FairQuota<() => void>()
 
-  constructor(what: string, count: number) {
-    this.#what = what
+  constructor(resource: string, count: number) {
+    this.#resource = resource
     this.#count = count
   }
 
   /**
-   * Takes places and returns a function that gives them back. `end` is called if a caller that holds fewer places needs
-   * these. Throws if all places are taken and no caller holds more than this one would.
+   * Takes slots, and returns a function that releases them. `evict` is called if a caller that holds fewer slots needs
+   * them. Throws if all slots are taken and no caller holds more than this one would.
    */
-  take(caller: string, end: () => void, places: number = 1): () => void {
-    const shares = this.#shares
-    while (shares.size + places > this.#count) {
-      const held = shares.oldestOfLargest()
-      if (held === undefined || shares.sizeOf(held.caller) <= shares.sizeOf(caller) + places) {
-        const what = `all ${this.#count} ${this.#what} are in use, ${shares.sizeOf(caller)} of them by this caller`
-        throw new SkeinError('rate_limited', what, { retryAfterMs: 1000 })
+  take(caller: string, evict: () => void, slots: number = 1): () => void {
+    const quota = this.#quota
+    while (quota.size + slots > this.#count) {
+      const victim = quota.oldestOfLargest()
+      if (victim === undefined || quota.sizeOf(victim.caller) <= quota.sizeOf(caller) + slots) {
+        const message = `all ${this.#count} ${this.#resource} are in use, ${quota.sizeOf(caller)} of them by this caller`
+        throw new SkeinError('rate_limited', message, { retryAfterMs: 1000 })
       }
-      shares.release(held)
-      held.item()
+      quota.release(victim)
+      victim.item()
     }
-    const held = shares.hold(caller, end, places)
-    return () => shares.release(held)
+    const item = quota.hold(caller, evict, slots)
+    return () => quota.release(item)
   }
 
-  /** The number of places that each caller holds. */
+  /** Returns the number of slots that each caller holds. */
   taken(): Iterable<readonly [caller: string, count: number]> {
-    return this.#shares.sizes()
+    return this.#quota.sizes()
   }
 }
 
-/** All shared places of one server. */
-export class AllPlaces {
-  readonly connections: Places = new Places('connections', limits.httpConnections)
+/** The shared slots of one server. */
+export class ServerSlots {
+  readonly connections: Slots = new Slots('connections', limits.httpConnections)
   /** Server-sent events and WebSockets. */
-  readonly streams: Places = new Places('streams', limits.httpStreams)
+  readonly streams: Slots = new Slots('streams', limits.httpStreams)
 }

@@ -1,10 +1,13 @@
-/** The tasks of a space for reports about all spaces. */
+/** Access to the tasks of a space, for reports that cover all spaces. */
 import { taskPrefix } from '../tasks/task.ts'
 import type { SpaceTasks } from '../node/tasks/space-tasks.ts'
 import type { Service } from './service.ts'
 
-/** Undefined if the space has none: a node follows tasks from their first use on, so a report must not begin that everywhere. */
-export async function tasksIn({ node }: Service, name: string): Promise<SpaceTasks | undefined> {
+/**
+ * Returns undefined if the space has no tasks. A node starts tracking a space's tasks on first use, and a report must
+ * not trigger that for every space.
+ */
+export async function existingTasksOf({ node }: Service, name: string): Promise<SpaceTasks | undefined> {
   const space = node.replica.find(name)
   if (space === undefined) return undefined
   for await (const _first of node.scans.entries(space, taskPrefix, '', () => true)) return node.tasks.of(space)

@@ -1,7 +1,7 @@
 /**
- * Agent tokens, which grant rights over HTTP. A token is 32 random bytes and is shown only when it is created. The file
- * stores its SHA-256; random bytes need no slow hash. The file is replaced atomically by a rename. Other processes,
- * such as the command line, may change it, so it is checked for changes at most once a second.
+ * Agent tokens, which grant permissions over HTTP. A token is 32 random bytes, and is shown only when it is created.
+ * The file stores its SHA-256, since random bytes need no slow hash. The file is replaced atomically by a rename. Other
+ * processes, such as the command line, may change it, so it is checked for changes at most once a second.
  */
 import { createHash, createHmac, randomBytes, timingSafeEqual } from 'node:crypto'
 import { readFileSync, statSync } from 'node:fs'
@@ -10,11 +10,11 @@ import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
 import { checkName } from '../crdt/handles/settings.ts'
 import { rights, type Caller, type Grant, type Right } from './access-rights.ts'
-import { check, listOf, number, object, oneOf, text, truth, type Schema, type ValueOf } from '../base/schema.ts'
+import { check, listOf, number, object, oneOf, string, boolean, type Schema, type ValueOf } from '../base/schema.ts'
 import { replaceSecretFile } from '../node/security/secret-file.ts'
 
 type StoredToken = ValueOf<typeof tokenFile>['tokens'][number]
-type TokenFacts = Omit<StoredToken, 'hash'>
+type TokenInfo = Omit<StoredToken, 'hash'>
 
 interface NewToken {
   readonly agent: string
@@ -24,13 +24,19 @@ interface NewToken {
 }
 
 const version = 1
-const lookAgainMs = 1000
+const reloadIntervalMs = 1000
 const tokenPattern = /^skt1_[A-Za-z0-9_-]{43}$/
 
-/** Metrics tell the names of tasks and agents of all spaces. A token for this space, which need not exist, reads them and no entries. */
+/**
+ * Metrics reveal the names of tasks and agents in all spaces. A token for this space, which need not exist, can read
+ * the metrics but no entries.
+ */
 export const metricsSpace = 'prometheus'
 
-/** Follows from the fleet key, so that Prometheus reads all nodes of a fleet with one token. It does not reveal the key. */
+/**
+ * Derives a token from the fleet key, so that Prometheus can scrape all nodes of a fleet with one token. It does not
+ * reveal the key.
+ */
 export function metricsToken(fleetKey: Uint8Array): string {
   return `skt1_${createHmac('sha256', fleetKey).update('skein metrics token').digest('base64url')}`
 }
@@ -44,18 +50,21 @@ const metricsReader: Caller = {
 export class TokenStore {
   readonly #path: string
   readonly #now: () => number
-  /** The hashes of tokens that read metrics, and are not in the file. */
+  /** Hashes of the metrics tokens, which are not in the file. */
   readonly #metrics: ReadonlySet<string>
   #byHash = new Map<string, { readonly stored: StoredToken; readonly caller: Caller }>()
   #stamp = ''
-  #lookedMs = -Infinity
+  #lastCheckMs = -Infinity
 
-  /** `path` is the token file in the data directory. It need not exist yet. `metrics` are further tokens, which read metrics. */
+  /**
+   * `path` is the token file in the data directory, which need not exist yet. `metrics` are additional tokens that can
+   * read metrics.
+   */
   constructor(path: string, now: () => number = Date.now, metrics: readonly string[] = []) {
     this.#path = path
     this.#now = now
     this.#metrics = new Set(metrics.map((token) => hashOf(token).toString('hex')))
-    this.#look(true)
+    this.#refresh(true)
   }
 
   /**
@@ -63,13 +72,13 @@ export class TokenStore {
    * tokens were revoked.
    */
   get everMade(): boolean {
-    this.#look()
+    this.#refresh()
     return this.#stamp !== ''
   }
 
-  list(): TokenFacts[] {
-    this.#look(true)
-    return [...this.#byHash.values()].map(({ stored: { hash: _hash, ...facts } }) => facts)
+  list(): TokenInfo[] {
+    this.#refresh(true)
+    return [...this.#byHash.values()].map(({ stored: { hash: _hash, ...info } }) => info)
   }
 
   /** Creates a token, and removes those that have expired. Only this return value contains the secret. */
@@ -77,30 +86,30 @@ export class TokenStore {
     agent,
     grants = [{ rights: ['read', 'write'] }],
     expiresMs,
-  }: NewToken): TokenFacts & { readonly token: string } {
+  }: NewToken): TokenInfo & { readonly token: string } {
     checkName(agent, 'agent name', limits.agentBytes)
-    this.#look(true)
-    const isValid = ({ expiresMs: endMs = Infinity }: TokenFacts): boolean => endMs > this.#now()
+    this.#refresh(true)
+    const isValid = ({ expiresMs: endMs = Infinity }: TokenInfo): boolean => endMs > this.#now()
     if (this.#stored().filter(isValid).length >= limits.agentTokens) {
       throw new SkeinError('too_large', `a node holds at most ${limits.agentTokens} tokens`, {
         limit: limits.agentTokens,
       })
     }
     const token = `skt1_${randomBytes(32).toString('base64url')}`
-    const facts: TokenFacts = {
+    const info: TokenInfo = {
       id: randomBytes(6).toString('hex'),
       agent,
-      grants: checkedGrants(grants),
+      grants: validateGrants(grants),
       createdMs: this.#now(),
       ...(expiresMs !== undefined && { expiresMs }),
     }
-    this.#change((tokens) => [...tokens.filter(isValid), { ...facts, hash: hashOf(token).toString('hex') }])
-    return { ...facts, token }
+    this.#change((tokens) => [...tokens.filter(isValid), { ...info, hash: hashOf(token).toString('hex') }])
+    return { ...info, token }
   }
 
   /** Revokes a token at once. Returns false if there is no token with this id. */
   revoke(id: string): boolean {
-    this.#look(true)
+    this.#refresh(true)
     if (!this.#stored().some((stored) => stored.id === id)) return false
     this.#change((tokens) => tokens.filter((stored) => stored.id !== id))
     return true
@@ -109,37 +118,37 @@ export class TokenStore {
   /** The caller that owns this token, if it is valid. */
   find(token: string): Caller | undefined {
     if (!tokenPattern.test(token)) return undefined
-    this.#look()
+    this.#refresh()
     const hash = hashOf(token)
     // The lookup uses a hash of the input, so its timing reveals nothing useful. The comparison takes constant time
     // anyway.
     const name = hash.toString('hex')
     if (this.#metrics.has(name)) return metricsReader
     // The token may have been created since the last check.
-    if (!this.#byHash.has(name)) this.#look(true)
-    const found = this.#byHash.get(name)
-    if (found === undefined || !timingSafeEqual(hash, Buffer.from(found.stored.hash, 'hex'))) return undefined
-    const { expiresMs } = found.stored
-    return expiresMs !== undefined && expiresMs <= this.#now() ? undefined : found.caller
+    if (!this.#byHash.has(name)) this.#refresh(true)
+    const record = this.#byHash.get(name)
+    if (record === undefined || !timingSafeEqual(hash, Buffer.from(record.stored.hash, 'hex'))) return undefined
+    const { expiresMs } = record.stored
+    return expiresMs !== undefined && expiresMs <= this.#now() ? undefined : record.caller
   }
 
   #stored(): StoredToken[] {
     return [...this.#byHash.values()].map(({ stored }) => stored)
   }
 
-  #look(now: boolean = false): void {
+  #refresh(force: boolean = false): void {
     const nowMs = performance.now()
-    if (!now && nowMs - this.#lookedMs < lookAgainMs) return
-    this.#lookedMs = nowMs
+    if (!force && nowMs - this.#lastCheckMs < reloadIntervalMs) return
+    this.#lastCheckMs = nowMs
     const stats = statSync(this.#path, { throwIfNoEntry: false })
     // Deleting the file does not lift the token requirement.
     if (stats === undefined) return
     const stamp = `${stats.ino}:${stats.mtimeMs}:${stats.size}`
     if (stamp === this.#stamp) return
-    this.#take(parsed(textOf(this.#path), this.#path), stamp)
+    this.#setTokens(parseTokenFile(readTokenFile(this.#path), this.#path), stamp)
   }
 
-  #take(tokens: readonly StoredToken[], stamp: string): void {
+  #setTokens(tokens: readonly StoredToken[], stamp: string): void {
     this.#byHash = new Map(
       tokens.map((stored) => [
         stored.hash,
@@ -155,11 +164,11 @@ export class TokenStore {
    */
   #change(change: (tokens: readonly StoredToken[]) => readonly StoredToken[]): void {
     const content = (): string => {
-      this.#look(true)
+      this.#refresh(true)
       return `${JSON.stringify({ version, tokens: change(this.#stored()) }, undefined, 2)}\n`
     }
     replaceSecretFile(this.#path, content, dirname(this.#path))
-    this.#look(true)
+    this.#refresh(true)
   }
 }
 
@@ -167,20 +176,20 @@ function hashOf(token: string): Buffer {
   return createHash('sha256').update(token).digest()
 }
 
-function checkedGrants(given: NonNullable<NewToken['grants']>): Grant[] {
-  if (given.length === 0 || given.length > limits.tokenGrants) {
+function validateGrants(grants: NonNullable<NewToken['grants']>): Grant[] {
+  if (grants.length === 0 || grants.length > limits.tokenGrants) {
     throw new SkeinError('invalid_argument', `a token has 1 to ${limits.tokenGrants} grants`, { argument: 'grants' })
   }
-  return given.map(({ space = '*', prefix = '', rights: wanted }) => {
+  return grants.map(({ space = '*', prefix = '', rights: permissions }) => {
     checkName(space, 'space name', limits.spaceNameBytes)
-    if (wanted.length === 0 || !wanted.every((right) => rights.includes(right))) {
+    if (permissions.length === 0 || !permissions.every((right) => rights.includes(right))) {
       throw new SkeinError('invalid_argument', `rights are some of ${rights.join(', ')}`, { argument: 'rights' })
     }
-    return { space, prefix, rights: [...new Set(wanted)] }
+    return { space, prefix, rights: [...new Set(permissions)] }
   })
 }
 
-function textOf(path: string): string {
+function readTokenFile(path: string): string {
   try {
     return readFileSync(path, 'utf8')
   } catch (error) {
@@ -196,9 +205,9 @@ function textOf(path: string): string {
 
 export const grantsSchema = listOf(
   object({
-    space: { ...text, description: '`*` for all.' },
-    prefix: text,
-    'isKey?': { ...truth, description: 'Only the entry with this key.' },
+    space: { ...string, description: '`*` for all.' },
+    prefix: string,
+    'isKey?': { ...boolean, description: 'Only the entry with this key.' },
     rights: listOf(oneOf(rights)),
   }),
 )
@@ -208,10 +217,10 @@ const tokenFile = object({
   tokens: listOf(
     object({
       /** Identifies the token in lists and logs. It reveals nothing about the secret. */
-      id: text,
-      agent: text,
+      id: string,
+      agent: string,
       /** SHA-256 of the whole token, in hexadecimal. */
-      hash: text,
+      hash: string,
       createdMs: number,
       'expiresMs?': number,
       grants: grantsSchema,
@@ -220,7 +229,7 @@ const tokenFile = object({
 })
 
 /** An invalid file is an error: ignoring it could admit callers without a token. */
-function parsed(content: string, path: string): readonly StoredToken[] {
+function parseTokenFile(content: string, path: string): readonly StoredToken[] {
   try {
     const file = JSON.parse(content) as ValueOf<typeof tokenFile>
     check(tokenFile, file)

@@ -20,14 +20,14 @@ export function parseVersion(text: string): Version {
   const at = text.indexOf('~')
   const digest = at < 0 ? undefined : text.slice(at + 1)
   const dots = dotsOf(at < 0 ? text : text.slice(0, at))
-  if (dots === undefined || (digest !== undefined && !digestPattern.test(digest))) throw notOurs()
-  // Members are asked about a version in one frame, which names each origin only once.
+  if (dots === undefined || (digest !== undefined && !digestPattern.test(digest))) throw invalidVersion()
+  // Members are queried about a version in one frame, which lists each origin only once.
   const origins = new Set(dots.map(({ origin }) => origin))
-  if (origins.size < dots.length || origins.size > limits.frameOrigins) throw notOurs()
+  if (origins.size < dots.length || origins.size > limits.frameOrigins) throw invalidVersion()
   return { dots, digest }
 }
 
-function notOurs(): SkeinError {
+function invalidVersion(): SkeinError {
   return new SkeinError('invalid_token', 'that is no version as reads and writes answer them')
 }
 

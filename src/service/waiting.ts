@@ -1,49 +1,54 @@
-/** The `wait=` and `timeout=` parameters: what the answer to a write waits for, and how long. */
+/**
+ * Write concern: the `wait=` and `timeout=` parameters, which say what the response to a write waits for, and how long.
+ */
 import { SkeinError } from '../base/errors.ts'
 import type { FleetView } from './fleet-view.ts'
 import { parseVersion } from './version.ts'
 
-export interface Wait {
+export interface WriteConcern {
   readonly for: 'none' | 'durable' | 'all' | { readonly peers: number }
   readonly timeoutMs: number
 }
 
-/** The default timeout. A guess: longer than a slow disk needs, shorter than most clients wait. */
+/** Untuned: longer than a slow disk needs, and shorter than most clients wait. */
 export const defaultTimeoutMs = 10_000
 export const waitPattern = '^(none|durable|all|peers:[0-9]{1,4})$'
 
-export function waitOf(wait: string = 'durable', timeoutMs: number = defaultTimeoutMs): Wait {
+export function parseWriteConcern(wait: string = 'durable', timeoutMs: number = defaultTimeoutMs): WriteConcern {
   if (wait === 'durable' || wait === 'none' || wait === 'all') return { for: wait, timeoutMs }
   const peers = /^peers:([0-9]{1,4})$/.exec(wait)?.[1]
   if (peers !== undefined) return { for: { peers: Number(peers) }, timeoutMs }
   throw new SkeinError('invalid_argument', 'wait is none, durable, peers:k or all', { argument: 'wait' })
 }
 
-export interface Settled {
-  /** True once the write is as durable as requested. False: it is applied here, but not known to be safe yet. */
+export interface WriteConcernResult {
+  /**
+   * True once the write is as durable as requested. False means that it is applied here, but not yet known to be
+   * durable.
+   */
   readonly durable: boolean
   readonly reached?: { readonly met: boolean; readonly reached: readonly string[]; readonly missing: readonly string[] }
 }
 
-export async function settled(
+export async function awaitWriteConcern(
   fleet: FleetView,
   space: string,
   version: string,
   /** Called only if the request waits. An unobserved promise would raise an unhandled rejection if it failed. */
-  safe: () => Promise<void>,
-  wait: Wait,
-): Promise<Settled> {
+  whenDurable: () => Promise<void>,
+  wait: WriteConcern,
+): Promise<WriteConcernResult> {
   if (wait.for === 'none') return { durable: false }
-  if (wait.for === 'durable') return { durable: await within(safe(), wait.timeoutMs) }
+  if (wait.for === 'durable') return { durable: await resolvesWithin(whenDurable(), wait.timeoutMs) }
   const startedMs = performance.now()
-  const durable = await within(safe(), wait.timeoutMs)
+  const durable = await resolvesWithin(whenDurable(), wait.timeoutMs)
   const leftMs = Math.max(0, wait.timeoutMs - (performance.now() - startedMs))
   const { dots } = parseVersion(version)
   try {
     return { durable, reached: await fleet.reached(space, dots, wait.for, leftMs) }
   } catch (error) {
     if (!(error instanceof SkeinError && error.code === 'closed')) throw error
-    // The write has been applied. Without an answer, the client would repeat it.
+    // The write has been applied, so respond anyway. Without a response, the client would retry it.
     return { durable, reached: { met: false, ...fleet.visibility(space, dots) } }
   }
 }
@@ -55,28 +60,28 @@ interface Race {
 }
 
 /**
- * Writes of one batch wait for the same promise. If they begin within `sharedMs` of each other, they share one timer
- * too.
+ * The writes of one batch wait for the same promise. If they start within `timerSharingMs` of each other, they also
+ * share one timer.
  */
 const races = new WeakMap<Promise<void>, Race>()
-const sharedMs = 10
+const timerSharingMs = 10
 
-export function within(promise: Promise<void>, timeoutMs: number): Promise<boolean> {
+export function resolvesWithin(promise: Promise<void>, timeoutMs: number): Promise<boolean> {
   const startedMs = performance.now()
   const race = races.get(promise)
-  if (race?.timeoutMs === timeoutMs && startedMs - race.startedMs < sharedMs) return race.isInTime
-  const isInTime = raced(promise, timeoutMs)
+  if (race?.timeoutMs === timeoutMs && startedMs - race.startedMs < timerSharingMs) return race.isInTime
+  const isInTime = raceTimeout(promise, timeoutMs)
   races.set(promise, { timeoutMs, startedMs, isInTime })
   return isInTime
 }
 
-async function raced(promise: Promise<void>, timeoutMs: number): Promise<boolean> {
+async function raceTimeout(promise: Promise<void>, timeoutMs: number): Promise<boolean> {
   let timer: NodeJS.Timeout | undefined
-  const late = new Promise<boolean>((resolve) => {
+  const timeout = new Promise<boolean>((resolve) => {
     timer = setTimeout(() => resolve(false), timeoutMs)
   })
   try {
-    return await Promise.race([promise.then(() => true), late])
+    return await Promise.race([promise.then(() => true), timeout])
   } finally {
     clearTimeout(timer)
   }

@@ -1,22 +1,22 @@
 /**
- * Groups of writes to single entries: one request, and one answer. Programs write in bursts, and what they write mostly differs only in
- * key and value.
+ * Groups of writes to individual entries, with one request and one response per group. Applications write in bursts,
+ * and their writes mostly differ only in key and value.
  */
 import { limits } from '../base/limits.ts'
 import type { ProblemDetails } from './problem.ts'
-import { anything, invalid, mapOf, object, truth, type ValueOf } from '../base/schema.ts'
+import { anything, invalid, mapOf, object, boolean, type ValueOf } from '../base/schema.ts'
 import type { AppliedWrite } from './writes.ts'
 
 export type GroupRow = readonly [key: string, type: string, op: string, args: Readonly<Record<string, unknown>>]
 
-export type Other = AppliedWrite | { readonly problem: ProblemDetails }
+export type GroupWriteResult = AppliedWrite | { readonly problem: ProblemDetails }
 
-export const groupAnswer = object({
+export const groupResponse = object({
   others: mapOf(anything, 'By their place: the answers to the writes, or the problems of those that were refused.'),
-  durable: { ...truth, description: 'All writes are as durable as requested.' },
+  durable: { ...boolean, description: 'All writes are as durable as requested.' },
 })
-export interface GroupAnswer extends ValueOf<typeof groupAnswer> {
-  readonly others: Readonly<Record<string, Other>>
+export interface GroupResponse extends ValueOf<typeof groupResponse> {
+  readonly others: Readonly<Record<string, GroupWriteResult>>
 }
 
 export function checkRows(rows: readonly unknown[]): asserts rows is readonly GroupRow[] {

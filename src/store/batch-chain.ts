@@ -1,6 +1,7 @@
 /**
- * The chain of batches. Every batch holds a row about itself. When a store opens, the rows that are kept must be
- * exactly the last ones, and each must continue the one before it. The header of level.ts says what that proves.
+ * The hash chain over batches. Every batch includes a row that describes it. When a store opens, the retained rows must
+ * be exactly the most recent ones, and each must chain from its predecessor. The header of level.ts explains what that
+ * proves.
  */
 import { equalBytes } from '../base/bytes.ts'
 import { checksum32, hash128, lanes } from '../base/hash.ts'
@@ -8,10 +9,10 @@ import { isIntact, withoutBuffer, type Database } from './level-batch.ts'
 import { CHAIN_BYTES, noBatch } from './mark.ts'
 import { reservedByte } from './store.ts'
 
-/** How many batch rows are kept. A guess: enough to see what happened last, few enough to read at every opening. */
+/** Number of batch rows retained. Untuned: enough to see recent history, and few enough to read at every open. */
 export const WINDOW_BATCHES = 1024
 
-/** The second byte of a reserved row tells its kind. */
+/** The second byte of a reserved row's key gives its kind. */
 const BATCH_ROW = 0x01
 const BATCH_KEY_BYTES = 10
 const BATCH_VALUE_BYTES = 68
@@ -85,7 +86,9 @@ function parseBatchRow(key: Uint8Array, value: Uint8Array): BatchRow | undefined
   }
 }
 
-/** Reads all reserved rows in order. Returns a sentence instead if something is wrong with them. */
+/**
+ * Reads and verifies all reserved rows in order. Returns a description of the problem instead if they are inconsistent.
+ */
 export async function readWindow(database: Database): Promise<readonly BatchRow[] | string> {
   const rows: BatchRow[] = []
   const iterator = database.iterator({ gte: reservedStart, highWaterMarkBytes: 256 * 1024 })
@@ -111,14 +114,14 @@ export async function readWindow(database: Database): Promise<readonly BatchRow[
     if (row.number < expected) return `batch ${row.number} should have been deleted by a batch that is missing`
     if (row.number > expected) return `batches ${expected} to ${row.number - 1} are missing`
     const previous = i === 0 ? (row.number === 1 ? noBatch.chain : undefined) : (rows[i - 1] as BatchRow).chain
-    if (previous && !equalBytes(continued(row, previous), row.chain)) {
+    if (previous && !equalBytes(expectedChain(row, previous), row.chain)) {
       return `batch ${row.number} does not continue the one before it`
     }
   }
   return rows
 }
 
-/** The chain that a row should have after the previous one. */
-function continued(row: BatchRow, previousChain: Uint8Array): Uint8Array {
+/** Computes the chain hash that a row should have, given its predecessor's. */
+function expectedChain(row: BatchRow, previousChain: Uint8Array): Uint8Array {
   return chainOfBatch(batchValue(row, previousChain, batchKey(row.number)))
 }

@@ -18,22 +18,22 @@ const [T0, T1, T2, T3, T4, T5, T6, T7] = tables as readonly [
 ]
 
 function makeTables(): Int32Array[] {
-  const made = Array.from({ length: 8 }, () => new Int32Array(256))
-  const first = made[0] as Int32Array
+  const slices = Array.from({ length: 8 }, () => new Int32Array(256))
+  const first = slices[0] as Int32Array
   for (let byte = 0; byte < 256; byte++) {
     let crc = byte
     for (let bit = 0; bit < 8; bit++) crc = (crc & 1) === 0 ? crc >>> 1 : (crc >>> 1) ^ POLYNOMIAL
     first[byte] = crc
   }
   for (let slice = 1; slice < 8; slice++) {
-    const table = made[slice] as Int32Array
-    const previous = made[slice - 1] as Int32Array
+    const table = slices[slice] as Int32Array
+    const previous = slices[slice - 1] as Int32Array
     for (let byte = 0; byte < 256; byte++) {
       const crc = previous[byte] as number
       table[byte] = (crc >>> 8) ^ (first[crc & 0xff] as number)
     }
   }
-  return made
+  return slices
 }
 
 /** The CRC-32C of bytes[start, end). `seed` is the result for the bytes before them. */

@@ -1,16 +1,16 @@
 /**
- * The data directory around the database: its owner, its format version, and how it is moved aside.
+ * Manages the data directory around the database: its owner, its format version, and its quarantine.
  *
  * | name | content |
  * | --- | --- |
  * | format | marks the directory as a Skein store and gives its version; written first, and atomically |
- * | mark | the high-water mark, see mark.ts |
- * | lock/ | an empty LevelDB, opened only for its lock, see level.ts |
+ * | mark | the high-water mark; see mark.ts |
+ * | lock/ | an empty LevelDB, opened only for its lock; see level.ts |
  * | db/ | the database |
- * | db.trial/ | a copy of the database while its log is being cut, see unsynced-tail.ts |
- * | identity.key, tokens.json, operator.token | the node's identity and access tokens: not the store's, see docs/internals/storage.md |
- * | agents/ | the processes of agents on this host: not the store's |
- * | cut-logs-…/ | logs as they were before they were cut; nothing reads them |
+ * | db.trial/ | a copy of the database while its log is being truncated; see unsynced-tail.ts |
+ * | identity.key, tokens.json, operator.token | the node's identity and access tokens, not owned by the store; see docs/internals/storage.md |
+ * | agents/ | the agent processes on this host, not owned by the store |
+ * | cut-logs-…/ | logs as they were before truncation; nothing reads them |
  * | probe, format.new, identity.key.new | left by a crash; removed |
  */
 import { statSync } from 'node:fs'
@@ -19,7 +19,7 @@ import { basename, dirname, join } from 'node:path'
 import { utf8 } from '../base/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
 import { checksum32 } from '../base/hash.ts'
-import { fieldsIn, jsonIn } from '../base/value.ts'
+import { asFields, tryParseJson } from '../base/value.ts'
 import { readMark } from './mark.ts'
 
 const PRODUCT = 'skein'
@@ -39,7 +39,7 @@ export const names = {
   identityNew: 'identity.key.new',
   tokens: 'tokens.json',
   operatorToken: 'operator.token',
-  /** Programs that were started without a node have it too. */
+  /** Also used by processes that were started without a node. */
   agents: 'agents',
   log: 'node.log',
   starting: 'starting',
@@ -49,8 +49,8 @@ export const names = {
 
 const ownNames: ReadonlySet<string> = new Set(Object.values(names))
 /**
- * These may exist before the first start. They are copied to the fresh directory when a damaged one is moved aside:
- * without them, every user of the host would get access.
+ * These may exist before the first start. They are copied to the fresh directory when a corrupt one is quarantined,
+ * because without them every user of the host would get access.
  */
 const accessFiles: readonly string[] = [names.tokens, names.operatorToken]
 /** Files that may exist before there is a format. Some are left by a crash during creation. */
@@ -64,11 +64,11 @@ const namesBeforeFormat: ReadonlySet<string> = new Set([
 ])
 
 /**
- * Returns whether `dir` holds a Skein store, or nothing yet. Only reads. Throws `store_foreign`, `store_newer`, or
- * `store_damaged` if it was a Skein store.
+ * Determines, without writing, whether `dir` holds a Skein store or nothing yet. Throws `store_foreign`, `store_newer`,
+ * or `store_damaged` if it once was a Skein store.
  */
 export async function inspectDirectory(dir: string): Promise<'new' | 'ours'> {
-  const found = await readdir(dir).catch((error: NodeJS.ErrnoException): string[] => {
+  const files = await readdir(dir).catch((error: NodeJS.ErrnoException): string[] => {
     if (error.code === 'ENOENT') return []
     throw error
   })
@@ -76,11 +76,11 @@ export async function inspectDirectory(dir: string): Promise<'new' | 'ours'> {
     if (error.code === 'ENOENT' || error.code === 'EISDIR') return undefined
     throw error
   })
-  if (text === undefined && found.every((name) => namesBeforeFormat.has(name))) return 'new'
+  if (text === undefined && files.every((name) => namesBeforeFormat.has(name))) return 'new'
   const format = text === undefined ? undefined : parseFormat(text)
   if (format === undefined) {
-    const wasOurs = found.includes(names.db) && readMark(join(dir, names.mark)).state !== undefined
-    if (wasOurs || (text?.includes(PRODUCT) === true && found.every((name) => ownNames.has(name)))) {
+    const wasOurs = files.includes(names.db) && readMark(join(dir, names.mark)).state !== undefined
+    if (wasOurs || (text?.includes(PRODUCT) === true && files.every((name) => ownNames.has(name)))) {
       throw new SkeinError(
         'store_damaged',
         `The file "format" in ${dir} ${text === undefined ? 'is gone' : 'does not have the checksum that was written with it'}`,
@@ -89,7 +89,7 @@ export async function inspectDirectory(dir: string): Promise<'new' | 'ours'> {
     }
     throw new SkeinError('store_foreign', `${dir} holds something that is not a Skein store; nothing was changed.`, {
       dir,
-      found: found.slice(0, 8),
+      found: files.slice(0, 8),
     })
   }
   if (format.version > FORMAT_VERSION) {
@@ -103,8 +103,9 @@ export async function inspectDirectory(dir: string): Promise<'new' | 'ours'> {
 }
 
 /**
- * One line of JSON that ends with the checksum of everything before it. Every later version must keep this form, so
- * that a flipped digit is not taken for a newer version. It is unique: host-mark.ts finds the store by it.
+ * Builds the content of the format file: one line of JSON that ends with the checksum of everything before it. Every
+ * later version must keep this form, so that a flipped digit is not mistaken for a newer version. The content is
+ * unique, and host-mark.ts identifies the store by it.
  */
 export function formatText(version: number, created: string): string {
   const body = JSON.stringify({ product: PRODUCT, version, created, id: crypto.randomUUID() }).slice(0, -1)
@@ -118,7 +119,7 @@ function parseFormat(text: string): { version: number } | undefined {
   const bytes = utf8(text.slice(0, end))
   const check = checksum32(bytes, 0, bytes.length, CHECK_SEED).toString(16).padStart(8, '0')
   if (text.slice(end) !== `,"check":"${check}"}\n`) return undefined
-  const { product, version } = fieldsIn(jsonIn(text))
+  const { product, version } = asFields(tryParseJson(text))
   return product === PRODUCT && typeof version === 'number' ? { version } : undefined
 }
 
@@ -139,7 +140,7 @@ export async function makeDirectory(dir: string): Promise<void> {
     await mkdir(dir, { mode: 0o700 })
   } catch (error) {
     if ((await stat(dir).catch(() => undefined))?.isDirectory() === true) return
-    // Node's own `recursive` never ends where a file system takes no directories, such as /proc.
+    // Node's own `recursive` option loops forever on a file system that cannot create directories, such as /proc.
     if ((error as NodeJS.ErrnoException).code !== 'ENOENT' || (await pathExists(parent))) throw error
     await makeDirectory(parent)
     return makeDirectory(dir)
@@ -148,8 +149,8 @@ export async function makeDirectory(dir: string): Promise<void> {
 }
 
 /**
- * Whether every user of the host can open the files in `dir`. LevelDB makes its files readable for all, so only a
- * directory on the way can keep others out. Windows has other permissions, which Node cannot read.
+ * Reports whether every user of the host can open the files in `dir`. LevelDB makes its files world-readable, so only a
+ * directory along the path can keep others out. Windows has a different permission model, which Node cannot read.
  */
 export function isOpenToOthers(dir: string): boolean {
   if (process.platform === 'win32') return false
@@ -174,12 +175,12 @@ export async function syncDirectory(dir: string): Promise<void> {
 }
 
 /**
- * Renames a damaged directory to a free name beside it, and puts a fresh one with the same tokens in its place.
+ * Renames a corrupt directory to an unused sibling name, and replaces it with a fresh one that has the same tokens.
  * Nothing is deleted or overwritten.
  */
-export async function moveAside(dir: string, now: Date): Promise<string> {
+export async function quarantineDirectory(dir: string, now: Date): Promise<string> {
   const stamp = now.toISOString().replaceAll(/[-:]|\.\d+/g, '')
-  // Complete the fresh directory before the move: a crash must not leave one that asks for no token.
+  // Complete the fresh directory before the rename, so that a crash cannot leave one that requires no token.
   const fresh = await mkdtemp(`${dir}.`)
   try {
     // Keep the mode, so that other users on the host can still reach the socket.
@@ -187,7 +188,7 @@ export async function moveAside(dir: string, now: Date): Promise<string> {
     for (const name of accessFiles) await copySecret(join(dir, name), join(fresh, name))
     for (let attempt = 1; ; attempt++) {
       const target = join(dirname(dir), `${basename(dir)}.damaged-${stamp}${attempt === 1 ? '' : `-${attempt}`}`)
-      // A rename onto an empty directory would replace it, and no rename refuses to.
+      // `rename` would replace an empty directory, and has no option to prevent that.
       if ((await stat(target).catch(() => undefined)) !== undefined) continue
       await rename(dir, target)
       await rename(fresh, dir)

@@ -25,11 +25,11 @@ const messages: Partial<Record<ErrorCode, (dir: string) => string>> = {
 export function mapFailure(error: unknown, dir: string): SkeinError {
   if (error instanceof SkeinError) return error
   const text = describe(error)
-  const code = patterns.find(([sign]) => sign.test(text))?.[1] ?? 'store_failed'
-  const sentence = /ENOTDIR|Not a directory/i.test(text)
+  const code = patterns.find(([pattern]) => pattern.test(text))?.[1] ?? 'store_failed'
+  const message = /ENOTDIR|Not a directory/i.test(text)
     ? `The data directory ${dir} cannot be created: it, or a parent of it, is a file.`
     : (messages[code]?.(dir) ?? `The storage engine failed in ${dir}: ${lastMessage(error)}`)
-  return new SkeinError(code, sentence, { dir }, error)
+  return new SkeinError(code, message, { dir }, error)
 }
 
 /** Codes and messages along the chain of causes. */

@@ -1,10 +1,10 @@
 /**
- * Rows as LevelDB gets them, each value followed by a checksum over key and value, and the batch that gathers such
- * rows.
+ * The row format in LevelDB, where each value is followed by a checksum over key and value, and the batch that collects
+ * such rows.
  */
 import { assert } from '../base/assert.ts'
 import { SkeinError } from '../base/errors.ts'
-import { checksum32, checksumIn, hash128, lanes } from '../base/hash.ts'
+import { checksum32, checksumView, hash128, lanes } from '../base/hash.ts'
 import type { Level } from 'level'
 import { assertUserKey } from './memory-store.ts'
 import type { Batch } from './store.ts'
@@ -44,9 +44,9 @@ export function checkedValue(key: Uint8Array, stored: Uint8Array): Uint8Array {
 
 /**
  * A chained batch of `level`, used through the methods that abstract-level reserves for implementors. The public
- * methods check facts that `LevelBatch` already knows, create an object for each row, and allow only one write per
- * batch. The native memory of a batch is then only freed when V8 collects it, and V8 does not know how large it is:
- * under load that added up to 300 MB. Here, one batch is cleared and filled again.
+ * methods repeat checks that `LevelBatch` has already made, allocate an object per row, and allow only one write per
+ * batch. A batch's native memory is then freed only when V8 collects it, and V8 does not know its size: under load,
+ * that added up to 300 MB. Here, one batch is cleared and reused.
  */
 interface NativeBatch {
   readonly db: Database
@@ -65,9 +65,9 @@ function emptyBatch(arena: Arena, database: Database): NativeBatch {
 }
 
 /**
- * Memory that one batch after another fills with its rows. LevelDB takes typed arrays, and creating one costs more
- * than copying a short value. So a short value is copied to the start of the arena, and passed on through a view that
- * is created once per length.
+ * A buffer that successive batches reuse for their rows. LevelDB takes typed arrays, and creating one costs more than
+ * copying a short value. A short value is therefore copied to the start of the arena, and passed through a view that is
+ * created once per length.
  */
 export class Arena {
   native: NativeBatch | undefined
@@ -123,8 +123,8 @@ export class LevelBatch implements Batch {
   constructor(arena: Arena, database: () => Database) {
     this.#arena = arena
     this.#database = database
-    // If the arena has no native batch yet, create it only when writing: the database would hold on to that of a
-    // batch that is never written.
+    // If the arena has no native batch yet, create it only when writing. Otherwise the database would hold on to the
+    // native batch of a batch that is never written.
     if (arena.native !== undefined && arena.native.db === database()) this.#native = emptyBatch(arena, database())
   }
 
@@ -135,7 +135,7 @@ export class LevelBatch implements Batch {
     const from = start + key.length
     bytes.set(value, from)
     const end = from + value.length
-    const check = checksumIn(view, from, end, checksumIn(view, start, from, 0))
+    const check = checksumView(view, from, end, checksumView(view, start, from, 0))
     bytes[end] = check
     bytes[end + 1] = check >>> 8
     bytes[end + 2] = check >>> 16
@@ -177,7 +177,7 @@ export class LevelBatch implements Batch {
     return native
   }
 
-  /** A hash over the lengths and checksums of all rows in order, which stand for their bytes. */
+  /** Returns a hash over the lengths and checksums of all rows in order, as a proxy for their bytes. */
   content(): Uint8Array {
     if (this.#content !== undefined) return this.#content
     hash128(this.#arena.tableBytes, 0, 16 * this.count, 0x62, 0x61, 0x74, this.count)

@@ -1,20 +1,20 @@
 /**
  * Reads LevelDB's files and verifies every checksum in them, before LevelDB may open them.
  *
- * Why: the bundled LevelDB 1.20 opens with `paranoid_checks` and `verify_checksums` off. A flipped bit in its log
- * makes it drop acknowledged batches silently. One in a table's index or filter makes keys vanish. Opening also
- * rewrites files, so afterwards it is too late to check.
+ * The bundled LevelDB 1.20 opens with `paranoid_checks` and `verify_checksums` off. A flipped bit in its log makes it
+ * drop acknowledged batches silently, and one in a table's index or filter makes keys vanish. Opening also rewrites
+ * files, so it is too late to check afterwards.
  *
  * Checked: CURRENT names a manifest. Every record of the manifest and of the live logs has a valid CRC-32C, and its
  * fragments are in a valid order. Every table that the manifest lists exists, has the listed size, and consists of
- * adjacent blocks with a valid CRC-32C (data, filter, metaindex, index). Files that the manifest does not list, such
- * as the output of a compaction that a crash interrupted, are skipped, as LevelDB skips them.
+ * adjacent blocks with a valid CRC-32C (data, filter, metaindex, index). Files that the manifest does not list, such as
+ * the output of a compaction that a crash interrupted, are skipped, as LevelDB skips them.
  *
- * Not detected: a log or manifest that ends early, exactly between two records, and a file that was replaced by
- * another valid one. The high-water mark and the batch chain find those (mark.ts, level.ts).
+ * Not detected: a log or manifest that is truncated exactly between two records, and a file that was replaced by
+ * another valid one. The high-water mark and the batch chain detect those (mark.ts, level.ts).
  *
- * Formats: doc/log_format.md, doc/table_format.md and db/version_edit.cc of LevelDB 1.20. The LOCK file is never
- * opened here: closing any handle on it would release LevelDB's lock.
+ * The formats are defined in doc/log_format.md, doc/table_format.md and db/version_edit.cc of LevelDB 1.20. The LOCK
+ * file is never opened here, because closing any handle on it would release LevelDB's lock.
  */
 import { readFile, readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -28,14 +28,17 @@ const LOG_HEADER_BYTES = 7
 /** Type byte and CRC after each block of a table. */
 const TRAILER_BYTES = 5
 const FOOTER_BYTES = 48
-/** Between two pauses. A guess: some milliseconds of work. */
+/** Bytes verified between pauses. Untuned; a few milliseconds of work. */
 const PAUSE_BYTES = 1024 * 1024
 /** The last eight bytes of a table, low word first. */
 const MAGIC_LOW = 0x8b80fb57
 const MAGIC_HIGH = 0xdb477524
 
-/** For a block of a table, its keys are above `firstKey` (or start with the table) and up to `lastKey`. */
-export interface FileDamage extends Damage {
+/**
+ * Corruption in a file. For a table block, the affected keys lie above `firstKey` (or from the start of the table) and
+ * up to `lastKey`.
+ */
+export interface FileCorruption extends Damage {
   readonly file: string
   readonly offset: number
 }
@@ -49,8 +52,8 @@ interface TornTail {
 export interface FilesReport {
   /** There is no CURRENT, nor any file that it would have listed: LevelDB was never opened here. */
   readonly absent: boolean
-  readonly damages: readonly FileDamage[]
-  /** Logs or manifests whose last record is incomplete, because of a crash during an append, or a cut. */
+  readonly damages: readonly FileCorruption[]
+  /** Logs or manifests whose last record is incomplete, because of a crash during an append or a truncation. */
   readonly torn: readonly TornTail[]
   readonly checkedBytes: number
   readonly checkedFiles: number
@@ -81,23 +84,23 @@ export function classifyLevelFile(name: string): Omit<LevelFile, 'sizeBytes' | '
 /** The files of a LevelDB directory, sorted by name. Empty if there is no such directory. */
 export async function listLevelFiles(dir: string): Promise<LevelFile[]> {
   const files: LevelFile[] = []
-  for (const name of (await readdir(dir).catch(absent<string[]>([]))).sort()) {
-    const facts = await stat(join(dir, name)).catch(absent(undefined))
-    if (facts?.isFile()) files.push({ name, ...classifyLevelFile(name), sizeBytes: facts.size })
+  for (const name of (await readdir(dir).catch(ifMissing<string[]>([]))).sort()) {
+    const stats = await stat(join(dir, name)).catch(ifMissing(undefined))
+    if (stats?.isFile()) files.push({ name, ...classifyLevelFile(name), sizeBytes: stats.size })
   }
   return files
 }
 
-function absent<T>(otherwise: T): (error: NodeJS.ErrnoException) => T {
+function ifMissing<T>(fallback: T): (error: NodeJS.ErrnoException) => T {
   return (error) => {
-    if (error.code === 'ENOENT') return otherwise
+    if (error.code === 'ENOENT') return fallback
     throw error
   }
 }
 
 interface LogReading {
   readonly records: number
-  readonly damage?: FileDamage
+  readonly damage?: FileCorruption
   readonly torn?: TornTail
 }
 
@@ -161,7 +164,7 @@ function readFragment(bytes: Uint8Array, at: number): Fragment | string {
   if (kind < FULL || kind > LAST) return `a record has the unknown type ${kind}`
   if (stop > bytes.length) return 'a record is cut'
   if ((at % LOG_BLOCK_BYTES) + LOG_HEADER_BYTES + length > LOG_BLOCK_BYTES) return 'a record leaves its block'
-  if (maskCrc(crc32c(bytes, at + 6, stop)) !== word(bytes, at)) return 'a record has a wrong checksum'
+  if (maskCrc(crc32c(bytes, at + 6, stop)) !== readUint32(bytes, at)) return 'a record has a wrong checksum'
   return { kind, start, stop }
 }
 
@@ -180,7 +183,7 @@ function nextRecordAfter(bytes: Uint8Array, at: number): number {
   return -1
 }
 
-function word(bytes: Uint8Array, at: number): number {
+function readUint32(bytes: Uint8Array, at: number): number {
   return (
     ((bytes[at] as number) |
       ((bytes[at + 1] as number) << 8) |
@@ -239,7 +242,7 @@ export function snappyDecode(input: Uint8Array): Uint8Array {
     const tag = cursor.byte()
     let size = (tag >>> 2) + 1
     if ((tag & 3) === 0) {
-      if (size > 60) size = little(cursor.view(size - 60)) + 1
+      if (size > 60) size = readLittleEndian(cursor.view(size - 60)) + 1
       if (at + size > length) throw new RangeError('a compressed block is too long')
       output.set(cursor.view(size), at)
       at += size
@@ -249,7 +252,7 @@ export function snappyDecode(input: Uint8Array): Uint8Array {
     if ((tag & 3) === 1) {
       size = ((tag >>> 2) & 7) + 4
       back = ((tag >>> 5) << 8) | cursor.byte()
-    } else back = little(cursor.view((tag & 3) === 2 ? 2 : 4))
+    } else back = readLittleEndian(cursor.view((tag & 3) === 2 ? 2 : 4))
     if (back === 0 || back > at || at + size > length) throw new RangeError('a compressed block refers outside itself')
     for (const stop = at + size; at < stop; at++) output[at] = output[at - back] as number
   }
@@ -257,41 +260,41 @@ export function snappyDecode(input: Uint8Array): Uint8Array {
   return output
 }
 
-function little(bytes: Uint8Array): number {
+function readLittleEndian(bytes: Uint8Array): number {
   let value = 0
   for (let i = bytes.length - 1; i >= 0; i--) value = value * 256 + (bytes[i] as number)
   return value
 }
 
 /** The position of a block in a table. */
-interface Handle {
+interface BlockHandle {
   readonly offset: number
   readonly size: number
 }
 
-function readHandle(cursor: BoundedReader): Handle {
+function readHandle(cursor: BoundedReader): BlockHandle {
   return { offset: cursor.uint(), size: cursor.uint() }
 }
 
 /** Returns what is wrong with the block, or undefined. */
-function checkBlock(bytes: Uint8Array, { offset, size }: Handle): string | undefined {
+function checkBlock(bytes: Uint8Array, { offset, size }: BlockHandle): string | undefined {
   const stop = offset + size
   if (stop + TRAILER_BYTES > bytes.length - FOOTER_BYTES) return 'a block leaves the table'
   if ((bytes[stop] as number) > 1) return 'a block has an unknown compression'
-  if (maskCrc(crc32c(bytes, offset, stop + 1)) !== word(bytes, stop + 1)) return 'a block has a wrong checksum'
+  if (maskCrc(crc32c(bytes, offset, stop + 1)) !== readUint32(bytes, stop + 1)) return 'a block has a wrong checksum'
   return undefined
 }
 
 /** The entries of an index or metaindex block whose checksum was verified. */
-function readIndex(bytes: Uint8Array, handle: Handle): { key: Uint8Array; handle: Handle }[] {
+function readIndex(bytes: Uint8Array, handle: BlockHandle): { key: Uint8Array; handle: BlockHandle }[] {
   return readBlock(bytes, handle).map(({ key, value }) => ({ key, handle: readHandle(new BoundedReader(value)) }))
 }
 
 /** The entries of a block whose checksum was verified, with LevelDB's internal keys. */
-function readBlock(bytes: Uint8Array, { offset, size }: Handle): { key: Uint8Array; value: Uint8Array }[] {
+function readBlock(bytes: Uint8Array, { offset, size }: BlockHandle): { key: Uint8Array; value: Uint8Array }[] {
   const stored = bytes.subarray(offset, offset + size)
   const block = bytes[offset + size] === 1 ? snappyDecode(stored) : stored
-  const restarts = word(block, block.length - 4)
+  const restarts = readUint32(block, block.length - 4)
   const cursor = new BoundedReader(block, 0, block.length - 4 - 4 * restarts)
   const entries: { key: Uint8Array; value: Uint8Array }[] = []
   let key: Uint8Array = new Uint8Array(0)
@@ -318,26 +321,32 @@ function userKey(internal: Uint8Array): Uint8Array {
  * Verifies every byte of a table except the padding of its footer. Awaits `pause` after the first block, and then
  * after each MiB.
  */
-async function verifyLevelTable(file: string, bytes: Uint8Array, pause?: () => Promise<void>): Promise<FileDamage[]> {
+async function verifyLevelTable(
+  file: string,
+  bytes: Uint8Array,
+  pause?: () => Promise<void>,
+): Promise<FileCorruption[]> {
   const footer = bytes.length - FOOTER_BYTES
-  const whole = (what: string, offset: number = Math.max(0, footer)): FileDamage[] => [{ file, offset, what }]
-  if (footer < 0) return whole('the table is shorter than its footer')
-  if (word(bytes, bytes.length - 8) !== MAGIC_LOW || word(bytes, bytes.length - 4) !== MAGIC_HIGH) {
-    return whole('the table does not end with its magic number')
+  const corruptTable = (what: string, offset: number = Math.max(0, footer)): FileCorruption[] => [
+    { file, offset, what },
+  ]
+  if (footer < 0) return corruptTable('the table is shorter than its footer')
+  if (readUint32(bytes, bytes.length - 8) !== MAGIC_LOW || readUint32(bytes, bytes.length - 4) !== MAGIC_HIGH) {
+    return corruptTable('the table does not end with its magic number')
   }
   try {
     const cursor = new BoundedReader(bytes, footer)
     const metaindex = readHandle(cursor)
     const index = readHandle(cursor)
     const badIndex = checkBlock(bytes, index) ?? checkBlock(bytes, metaindex)
-    if (badIndex !== undefined) return whole(`${badIndex} (index)`, index.offset)
-    const damages: FileDamage[] = []
+    if (badIndex !== undefined) return corruptTable(`${badIndex} (index)`, index.offset)
+    const corruptions: FileCorruption[] = []
     let at = 0
     let previous: Uint8Array | undefined
-    const check = (handle: Handle, lastKey?: Uint8Array): void => {
+    const check = (handle: BlockHandle, lastKey?: Uint8Array): void => {
       const what = handle.offset === at ? checkBlock(bytes, handle) : 'blocks do not follow one another'
       if (what !== undefined) {
-        damages.push({
+        corruptions.push({
           file,
           offset: handle.offset,
           what,
@@ -359,11 +368,11 @@ async function verifyLevelTable(file: string, bytes: Uint8Array, pause?: () => P
     for (const { handle } of readIndex(bytes, metaindex)) check(handle)
     check(metaindex)
     check(index)
-    if (damages.length === 0 && at !== footer)
-      damages.push({ file, offset: at, what: 'there are bytes between the blocks and the footer' })
-    return damages
+    if (corruptions.length === 0 && at !== footer)
+      corruptions.push({ file, offset: at, what: 'there are bytes between the blocks and the footer' })
+    return corruptions
   } catch (error) {
-    return whole(`the index cannot be read: ${(error as Error).message}`)
+    return corruptTable(`the index cannot be read: ${(error as Error).message}`)
   }
 }
 
@@ -381,20 +390,22 @@ export async function listLiveFiles(dir: string): Promise<string[]> {
 interface VerifyOptions {
   /** Tables are only verified if everything together is at most this large. */
   readonly boundBytes: number
-  /** LevelDB has the directory open, so its last records may be incomplete, and tables may disappear. */
+  /**
+   * Whether LevelDB has the directory open, in which case its last records may be incomplete and tables may disappear.
+   */
   readonly live?: boolean
   readonly signal?: AbortSignal
   readonly onFile?: (sizeBytes: number) => void
   /**
-   * Awaited again and again, so that other work can run. Logs are skipped then: each must be checked as a whole, and
-   * every opening does that anyway.
+   * Awaited periodically, so that other work can run. If it is set, logs are skipped: each must be checked in one
+   * piece, and every open checks them anyway.
    */
   readonly pause?: () => Promise<void>
 }
 
 export async function verifyLevelFiles(dir: string, options: VerifyOptions): Promise<FilesReport> {
   const files = await listLevelFiles(dir)
-  const damages: FileDamage[] = []
+  const damages: FileCorruption[] = []
   const torn: TornTail[] = []
   let checkedBytes = 0
   let checkedFiles = 0
@@ -426,13 +437,13 @@ export async function verifyLevelFiles(dir: string, options: VerifyOptions): Pro
 
   const current = await read('CURRENT')
   if (current === undefined) {
-    const left = files.find((file) => file.kind === 'table' || (file.kind === 'log' && file.sizeBytes > 0))
-    if (left !== undefined)
-      damages.push({ file: 'CURRENT', offset: 0, what: `it is missing, although ${left.name} exists` })
+    const orphan = files.find((file) => file.kind === 'table' || (file.kind === 'log' && file.sizeBytes > 0))
+    if (orphan !== undefined)
+      damages.push({ file: 'CURRENT', offset: 0, what: `it is missing, although ${orphan.name} exists` })
     return report(damages.length === 0)
   }
-  const named = /^(MANIFEST-\d+)\n$/.exec(Buffer.from(current).toString('latin1'))
-  const manifestName = named?.[1]
+  const match = /^(MANIFEST-\d+)\n$/.exec(Buffer.from(current).toString('latin1'))
+  const manifestName = match?.[1]
   const manifest = manifestName === undefined ? undefined : await read(manifestName)
   if (manifestName === undefined || manifest === undefined) {
     damages.push({ file: 'CURRENT', offset: 0, what: 'it names no manifest that is there' })

@@ -1,6 +1,6 @@
 /**
- * Opens the directory of a LevelDB store: locks it, verifies its files, and compares the chain of batches with the mark. Damage is refused,
- * or the whole directory is set aside.
+ * Opens the directory of a LevelDB store: locks it, verifies its files, and compares the batch chain with the
+ * high-water mark. On corruption, it either fails or quarantines the whole directory.
  */
 import { existsSync } from 'node:fs'
 import { readdir, realpath, rm } from 'node:fs/promises'
@@ -13,18 +13,18 @@ import {
   inspectDirectory,
   isOpenToOthers,
   makeDirectory,
-  moveAside,
+  quarantineDirectory,
   names,
   removeLeftovers,
 } from './directory.ts'
 import { lastMessage, mapFailure } from './failures.ts'
-import { verifyLevelFiles, type FileDamage, type FilesReport } from './level-files.ts'
+import { verifyLevelFiles, type FileCorruption, type FilesReport } from './level-files.ts'
 import { HostMark } from './host-mark.ts'
-import { StoreMark, noBatch, readBoot, readMark, type MarkedBatch, type MarkReading } from './mark.ts'
+import { HighWaterMark, noBatch, readBootId, readMark, type MarkedBatch, type MarkReading } from './mark.ts'
 import { readWindow, type BatchRow } from './batch-chain.ts'
-import { openLinked, placeInMemory } from './in-memory.ts'
+import { openLinked, createShmDirectory } from './in-memory.ts'
 import type { Database } from './level-batch.ts'
-import { adoptTrial, dropTrial, firstBreak, makeTrial, settleTrial } from './unsynced-tail.ts'
+import { promoteTrial, dropTrial, firstBreak, makeTrial, recoverTrial } from './unsynced-tail.ts'
 import type { BatchRange, OpeningReport } from './store.ts'
 
 export const encodings = { keyEncoding: 'view', valueEncoding: 'view' } as const
@@ -46,10 +46,10 @@ export async function openDatabase(location: string, tuning: Partial<Tuning>): P
 }
 
 /**
- * Locks the data directory. Node has no file locks, and a file with a process id becomes stale. LevelDB has a lock
- * that ends with the process. The database's own lock is not enough: LevelDB takes it at the moment when it begins to
- * rewrite files, but neither our verification nor moving the directory may run while another process writes. So an
- * empty LevelDB beside the data is opened first and kept open to the end, also while the database is being reopened.
+ * Locks the data directory. Node has no file locks, and a PID file can go stale, but LevelDB has a lock that ends with
+ * the process. The database's own lock is not enough: LevelDB takes it just as it begins to rewrite files, whereas
+ * neither verification nor moving the directory may run while another process writes. An empty LevelDB beside the data
+ * is therefore opened first and held until the end, including while the database is being reopened.
  */
 async function lockDirectory(dir: string): Promise<Database> {
   const location = join(dir, names.lock)
@@ -67,38 +67,41 @@ async function lockDirectory(dir: string): Promise<Database> {
   }
 }
 
-/** Damage that was found at opening, before deciding whether to refuse or to set the directory aside. */
-class FoundDamage extends Error {
+/** Corruption detected while opening, before the decision to fail or to quarantine the directory. */
+class CorruptionError extends Error {
   readonly mayBeLost: BatchRange | undefined
-  readonly damages: readonly FileDamage[]
+  readonly damages: readonly FileCorruption[]
 
-  constructor(what: string, mayBeLost?: BatchRange, damages: readonly FileDamage[] = []) {
-    super(what)
+  constructor(message: string, mayBeLost?: BatchRange, damages: readonly FileCorruption[] = []) {
+    super(message)
     this.mayBeLost = mayBeLost
     this.damages = damages
   }
 }
 
-/** With a damaged database, everything that the mark knows of may be lost. */
+/** Returns all batches that the high-water mark covers, any of which may be lost if the database is corrupt. */
 function wholeRange({ state }: MarkReading): BatchRange | undefined {
   if (state === undefined || state.acknowledged.number === 0) return undefined
   return { from: 1, to: state.acknowledged.number, untilMs: state.acknowledged.timeMs }
 }
 
-function describeDamages(damages: readonly FileDamage[]): string {
-  const [first] = damages
-  const more = damages.length > 1 ? ` (and ${damages.length - 1} more)` : ''
+function describeCorruptions(corruptions: readonly FileCorruption[]): string {
+  const [first] = corruptions
+  const more = corruptions.length > 1 ? ` (and ${corruptions.length - 1} more)` : ''
   return first === undefined ? '' : `${first.file} at ${first.offset}: ${first.what}${more}`
 }
 
 /** Whether the machine was restarted since the mark was written. Undefined if unknown. */
 function restartedSince(markedBoot: Uint8Array): boolean | undefined {
-  const boot = readBoot()
-  const known = boot.some((byte) => byte !== 0) && markedBoot.some((byte) => byte !== 0)
-  return known ? !equalBytes(boot, markedBoot) : undefined
+  const boot = readBootId()
+  const isKnown = boot.some((byte) => byte !== 0) && markedBoot.some((byte) => byte !== 0)
+  return isKnown ? !equalBytes(boot, markedBoot) : undefined
 }
 
-/** Compares the batch rows with the mark. Throws FoundDamage if a batch is missing that was acknowledged at `disk`. */
+/**
+ * Compares the batch rows with the high-water mark. Throws `CorruptionError` if a batch that was acknowledged at `disk`
+ * durability is missing.
+ */
 function compareWithMark(rows: readonly BatchRow[], { state, condition }: MarkReading): Partial<OpeningReport> {
   const head = rows.at(-1)
   const warnings: string[] = []
@@ -116,7 +119,7 @@ function compareWithMark(rows: readonly BatchRow[], { state, condition }: MarkRe
   for (const marked of [synced, acknowledged]) {
     const row = rows.find((candidate) => candidate.number === marked.number)
     if (row !== undefined && !equalBytes(row.chain, marked.chain)) {
-      throw new FoundDamage(`batch ${row.number} is not the one that was acknowledged under that number`, {
+      throw new CorruptionError(`batch ${row.number} is not the one that was acknowledged under that number`, {
         from: row.number,
         to: Math.max(number, acknowledged.number),
       })
@@ -129,7 +132,7 @@ function compareWithMark(rows: readonly BatchRow[], { state, condition }: MarkRe
     untilMs: acknowledged.timeMs,
   }
   if (number < synced.number)
-    throw new FoundDamage(`batches ${range.from} to ${range.to} were acknowledged and are missing`, range)
+    throw new CorruptionError(`batches ${range.from} to ${range.to} were acknowledged and are missing`, range)
   if (number >= acknowledged.number) return { warnings }
   const restarted = restartedSince(state.boot)
   if (restarted === false) {
@@ -140,7 +143,7 @@ function compareWithMark(rows: readonly BatchRow[], { state, condition }: MarkRe
   return { warnings, lostUnsynced: { ...range, ...(restarted !== undefined && { restarted }) } }
 }
 
-interface Opened {
+interface OpenedDatabase {
   readonly database: Database
   readonly rows: readonly BatchRow[]
   readonly mark: MarkReading
@@ -148,47 +151,58 @@ interface Opened {
   readonly files: FilesReport
 }
 
-/** Verifies the files, opens the database and verifies the chain. When it throws FoundDamage, the database is closed. */
-async function verifyAndOpen(dir: string, open: OpenDatabase, verifyBytes: number): Promise<Opened> {
-  await settleTrial(dir)
+/**
+ * Verifies the files, opens the database and verifies the chain. If it throws `CorruptionError`, the database is
+ * closed.
+ */
+async function verifyAndOpen(dir: string, open: OpenDatabase, verifyBytes: number): Promise<OpenedDatabase> {
+  await recoverTrial(dir)
   const location = join(dir, names.db)
   const mark = readMark(join(dir, names.mark))
   const files = await verifyLevelFiles(location, { boundBytes: verifyBytes })
   if (files.damages.length > 0) {
-    const damage = new FoundDamage(describeDamages(files.damages), wholeRange(mark), files.damages)
-    const kept = await cutUnsynced(dir, mark, damage, open)
+    const corruption = new CorruptionError(describeCorruptions(files.damages), wholeRange(mark), files.damages)
+    const backupDir = await truncateUnsynced(dir, mark, corruption, open)
     const opened = await openVerified(dir, location, mark, files, open)
-    const warning = `The unsynced part of the log was broken (${damage.message}). The log was cut there, and the original is kept in ${kept}.`
+    const warning = `The unsynced part of the log was broken (${corruption.message}). The log was cut there, and the original is kept in ${backupDir}.`
     return { ...opened, report: { ...opened.report, warnings: [...(opened.report.warnings ?? []), warning] } }
   }
   if (files.absent && mark.state !== undefined && mark.state.acknowledged.number > 0) {
-    throw new FoundDamage('the database is missing', wholeRange(mark))
+    throw new CorruptionError('the database is missing', wholeRange(mark))
   }
-  const [cut] = files.torn
-  if (cut !== undefined && mark.state?.clean === true) {
-    const what = `${cut.file} ends in a broken record at ${cut.offset} although the store was closed properly`
-    throw new FoundDamage(what, wholeRange(mark), [{ file: cut.file, offset: cut.offset, what }])
+  const [tornTail] = files.torn
+  if (tornTail !== undefined && mark.state?.clean === true) {
+    const what = `${tornTail.file} ends in a broken record at ${tornTail.offset} although the store was closed properly`
+    throw new CorruptionError(what, wholeRange(mark), [{ file: tornTail.file, offset: tornTail.offset, what }])
   }
   return openVerified(dir, location, mark, files, open)
 }
 
-/** Cuts a log that is broken in its unsynced part. Throws the damage if there is more. */
-async function cutUnsynced(dir: string, mark: MarkReading, damage: FoundDamage, open: OpenDatabase): Promise<string> {
-  const at = firstBreak(damage.damages)
+/**
+ * Truncates a log that is broken only in its unsynced part, and returns where the original was saved. Throws
+ * `corruption` if the problem goes beyond that.
+ */
+async function truncateUnsynced(
+  dir: string,
+  mark: MarkReading,
+  corruption: CorruptionError,
+  open: OpenDatabase,
+): Promise<string> {
+  const at = firstBreak(corruption.damages)
   const { state } = mark
-  // Without a restart, the system still had all writes, synced or not. Then this is real damage.
-  if (at === undefined || state === undefined || state.clean || restartedSince(state.boot) === false) throw damage
+  // Without a reboot, the OS still had all writes, synced or not, so this is real corruption.
+  if (at === undefined || state === undefined || state.clean || restartedSince(state.boot) === false) throw corruption
   try {
     const trial = await makeTrial(dir, at)
     const files = await verifyLevelFiles(trial, { boundBytes: 0 })
-    if (files.damages.length > 0) throw damage
+    if (files.damages.length > 0) throw corruption
     const { database } = await openVerified(dir, trial, mark, files, open)
     await database.close()
   } catch (error) {
     await dropTrial(dir)
-    throw error instanceof FoundDamage ? damage : error
+    throw error instanceof CorruptionError ? corruption : error
   }
-  return adoptTrial(dir, new Date())
+  return promoteTrial(dir, new Date())
 }
 
 async function openVerified(
@@ -197,29 +211,29 @@ async function openVerified(
   mark: MarkReading,
   files: FilesReport,
   open: OpenDatabase,
-): Promise<Opened> {
+): Promise<OpenedDatabase> {
   let database: Database
   try {
     database = await open(location)
   } catch (error) {
     const failure = mapFailure(error, dir)
     if (failure.code !== 'store_damaged') throw failure
-    throw new FoundDamage(`LevelDB cannot open it: ${lastMessage(error)}`, wholeRange(mark))
+    throw new CorruptionError(`LevelDB cannot open it: ${lastMessage(error)}`, wholeRange(mark))
   }
   try {
     const rows = await readWindow(database)
-    if (typeof rows === 'string') throw new FoundDamage(`the chain of batches is broken: ${rows}`, wholeRange(mark))
+    if (typeof rows === 'string') throw new CorruptionError(`the chain of batches is broken: ${rows}`, wholeRange(mark))
     return { database, rows, mark, files, report: compareWithMark(rows, mark) }
   } catch (error) {
     await database.close()
-    if (error instanceof FoundDamage) throw error
+    if (error instanceof CorruptionError) throw error
     const failure = mapFailure(error, dir)
     if (failure.code !== 'store_damaged') throw failure
-    throw new FoundDamage('the chain of batches cannot be read', wholeRange(mark))
+    throw new CorruptionError('the chain of batches cannot be read', wholeRange(mark))
   }
 }
 
-function rangeSentence(range: BatchRange | undefined): string {
+function describeLoss(range: BatchRange | undefined): string {
   if (range === undefined) return 'It is unknown what may be lost.'
   const since = range.sinceMs === undefined ? '' : `, written after ${new Date(range.sinceMs).toISOString()}`
   return `Unless peers have them, these may be lost: batches ${range.from} to ${range.to}${since}.`
@@ -233,18 +247,21 @@ export interface OpenAttempt {
   readonly hasPeers: boolean
 }
 
-export interface Parts {
+export interface StoreComponents {
   readonly dir: string
   readonly database: Database
   readonly lock: { close(): Promise<void> }
-  /** Absent if the disk was full: then the database can only be read. */
-  readonly mark?: StoreMark
+  /** Absent if the disk was full, in which case the database is read-only. */
+  readonly mark?: HighWaterMark
   readonly hostMark?: HostMark | undefined
   readonly last: MarkedBatch
   readonly opening: OpeningReport
 }
 
-export async function openIn(attempt: OpenAttempt, setAside?: OpeningReport['setAside']): Promise<Parts> {
+export async function openDirectory(
+  attempt: OpenAttempt,
+  setAside?: OpeningReport['setAside'],
+): Promise<StoreComponents> {
   const { tuning, verifyBytes } = attempt
   const inspect = async (dir: string): Promise<'new' | 'ours' | SkeinError> => {
     try {
@@ -254,30 +271,32 @@ export async function openIn(attempt: OpenAttempt, setAside?: OpeningReport['set
       throw error
     }
   }
-  // A first look without the lock, so that a foreign directory stays untouched. The look under the lock decides.
+  // Inspect first without the lock, so that a foreign directory stays untouched. The inspection under the lock is
+  // authoritative.
   await inspect(attempt.dir)
   await makeDirectory(attempt.dir)
-  // The process knows its locks by path, and closing a lock file under any other name would release the lock.
+  // Locks are tracked by path within the process, and closing a lock file under any other name would release the lock.
   const dir = await realpath(attempt.dir)
   const lock = await lockDirectory(dir)
   let keepLock = false
   try {
-    const found = await inspect(dir)
-    if (found === 'new') await createFormat(dir)
-    let opened: Opened
+    const inspection = await inspect(dir)
+    if (inspection === 'new') await createFormat(dir)
+    let opened: OpenedDatabase
     try {
-      if (found instanceof SkeinError) throw new FoundDamage(found.message, wholeRange(readMark(join(dir, names.mark))))
+      if (inspection instanceof SkeinError)
+        throw new CorruptionError(inspection.message, wholeRange(readMark(join(dir, names.mark))))
       await removeLeftovers(dir)
       opened = await verifyAndOpen(dir, (location) => openDatabase(location, tuning), verifyBytes)
     } catch (error) {
-      if (!(error instanceof FoundDamage)) throw error
-      if (attempt.onDamage === 'refuse' || setAside !== undefined) throw refusalOf(error, dir)
+      if (!(error instanceof CorruptionError)) throw error
+      if (attempt.onDamage === 'refuse' || setAside !== undefined) throw toSkeinError(error, dir)
       // Windows cannot rename a directory with open files. Elsewhere the lock is held until the name is free.
       if (process.platform === 'win32') await lock.close()
-      const path = await moveAside(dir, new Date())
+      const path = await quarantineDirectory(dir, new Date())
       await lock.close()
       keepLock = true
-      return await openIn(attempt, {
+      return await openDirectory(attempt, {
         path,
         reason: error.message,
         ...(error.mayBeLost && { mayBeLost: error.mayBeLost }),
@@ -287,7 +306,7 @@ export async function openIn(attempt: OpenAttempt, setAside?: OpeningReport['set
     const last = lastOf(opened)
     try {
       // Opening has written the log's content into synced tables, so all batches are on the disk now.
-      const mark = new StoreMark(join(dir, names.mark), reading.sequence, last, last)
+      const mark = new HighWaterMark(join(dir, names.mark), reading.sequence, last, last)
       const hostMark = attempt.hasPeers ? HostMark.open(dir, opened.rows, last) : undefined
       keepLock = true
       const opening = { ...reportOf(opened, dir), ...(setAside && { setAside }) }
@@ -302,20 +321,20 @@ export async function openIn(attempt: OpenAttempt, setAside?: OpeningReport['set
 }
 
 /** Opens the store without writing to its disk. Throws `full`, the original error, if that is not possible. */
-export async function openForReading(attempt: OpenAttempt, full: SkeinError): Promise<Parts> {
+export async function openForReading(attempt: OpenAttempt, full: SkeinError): Promise<StoreComponents> {
   const dir = await realpath(attempt.dir)
-  const place = existsSync(join(dir, names.db, 'CURRENT')) ? await placeInMemory(dir) : undefined
-  if (place === undefined) throw full
-  const lock = await lockDirectory(place)
+  const shmDir = existsSync(join(dir, names.db, 'CURRENT')) ? await createShmDirectory(dir) : undefined
+  if (shmDir === undefined) throw full
+  const lock = await lockDirectory(shmDir)
   const close = async (): Promise<void> => {
-    // Once the lock is free, the place may be another process's.
-    if (lock.status === 'open') await rm(place, { recursive: true, force: true })
+    // Once the lock is released, the directory may belong to another process.
+    if (lock.status === 'open') await rm(shmDir, { recursive: true, force: true })
     await lock.close()
   }
   try {
     await removeLeftovers(dir)
     const open: OpenDatabase = (from) =>
-      openLinked(from, join(place, names.db), (to) => openDatabase(to, attempt.tuning))
+      openLinked(from, join(shmDir, names.db), (to) => openDatabase(to, attempt.tuning))
     const opened = await verifyAndOpen(dir, open, attempt.verifyBytes)
     const report = reportOf(opened, dir)
     const warning = 'The disk is full. The store was opened for reads, and accepts writes once there is space.'
@@ -323,16 +342,16 @@ export async function openForReading(attempt: OpenAttempt, full: SkeinError): Pr
     return { dir, database: opened.database, lock: { close }, last: lastOf(opened), opening }
   } catch (error) {
     await close()
-    if (error instanceof FoundDamage) throw refusalOf(error, dir)
+    if (error instanceof CorruptionError) throw toSkeinError(error, dir)
     throw error
   }
 }
 
-function lastOf({ rows }: Opened): MarkedBatch {
+function lastOf({ rows }: OpenedDatabase): MarkedBatch {
   return rows.at(-1) ?? noBatch
 }
 
-function reportOf(opened: Opened, dir: string): OpeningReport {
+function reportOf(opened: OpenedDatabase, dir: string): OpeningReport {
   const { state } = opened.mark
   const lastBatch = lastOf(opened).number
   return {
@@ -347,12 +366,12 @@ function reportOf(opened: Opened, dir: string): OpeningReport {
   }
 }
 
-function refusalOf(damage: FoundDamage, dir: string): SkeinError {
-  const { message, mayBeLost, damages } = damage
+function toSkeinError(corruption: CorruptionError, dir: string): SkeinError {
+  const { message, mayBeLost, damages } = corruption
   return new SkeinError(
     'store_damaged',
-    `The store in ${dir} is damaged: ${message}. ${rangeSentence(mayBeLost)}`,
+    `The store in ${dir} is damaged: ${message}. ${describeLoss(mayBeLost)}`,
     { dir, damages, ...(mayBeLost && { mayBeLost }) },
-    damage,
+    corruption,
   )
 }

@@ -1,13 +1,14 @@
 /**
- * The high-water mark: a small file beside the database that names the last acknowledged batch. A log that was cut,
- * or whose tail was damaged, looks like one that ended earlier. Only a record outside of it can tell the difference.
+ * The high-water mark: a small file beside the database that records the last acknowledged batch. A log that was
+ * truncated, or whose tail is corrupt, looks like one that ended earlier, and only an external record can tell the
+ * difference.
  *
- * It is written after every commit and before the commit is acknowledged, into the cache of the operating system.
- * That takes some microseconds, and is exact if only the process dies. It is synced about once a second and at close,
- * since a sync at each commit would double the cost of commits. So after a power cut it may be a second or so behind.
- * Batches of that second are not guarded by it, although LevelDB's own sync still keeps them.
+ * The mark is written to the page cache after every commit, before the commit is acknowledged. That takes a few
+ * microseconds, and is exact if only the process dies. It is synced about once a second and at close, since a sync per
+ * commit would double the cost of commits. After a power failure it may therefore be about a second behind. It does not
+ * guard the batches of that second, although LevelDB's own sync still preserves them.
  *
- * Two slots on two pages are written in turn, each with a checksum. A torn write spoils one of them, and the other is
+ * Two checksummed slots on separate pages are written alternately. A torn write spoils one of them, and the other is
  * one commit older.
  */
 import { closeSync, fstatSync, fsync, fsyncSync, openSync, readFileSync, statSync, writeSync } from 'node:fs'
@@ -26,7 +27,7 @@ interface MarkState {
   /** The last batch that was acknowledged at any durability, and the last one that was synced. */
   readonly acknowledged: MarkedBatch
   readonly synced: MarkedBatch
-  /** Identifies the current run of the machine. All zeros if the system does not provide it. */
+  /** The boot id of the machine. All zeros if the system does not provide one. */
   readonly boot: Uint8Array
 }
 
@@ -37,7 +38,7 @@ const SECOND_SLOT = 4096
 const FILE_BYTES = SECOND_SLOT + SLOT_BYTES
 const MAGIC = 0x4b4d4b53 // "SKMK"
 /**
- * How long an acknowledged batch may wait for a synced mark. A guess: a sync costs about a millisecond of disk time.
+ * How long an acknowledged batch may wait for a synced mark. Untuned; a sync costs about a millisecond of disk time.
  */
 const SYNC_INTERVAL_MS = 1000
 
@@ -89,8 +90,8 @@ function readSlot(bytes: Uint8Array, at: number): { sequence: number; state: Mar
   }
 }
 
-/** The id of the current run of the machine, which Linux provides. */
-export function readBoot(): Uint8Array {
+/** Returns the boot id of the machine, which Linux provides. */
+export function readBootId(): Uint8Array {
   const boot = new Uint8Array(16)
   try {
     const hex = readFileSync('/proc/sys/kernel/random/boot_id', 'latin1').replaceAll(/[^0-9a-f]/g, '')
@@ -102,9 +103,10 @@ export function readBoot(): Uint8Array {
 }
 
 /**
- * An open mark. If writing or syncing it fails, the commit does not: only the checks of the next opening are weaker.
+ * An open high-water mark. A failure to write or sync it does not fail the commit; it only weakens the checks at the
+ * next open.
  */
-export class StoreMark {
+export class HighWaterMark {
   readonly #path: string
   readonly #file: number
   readonly #slot: Uint8Array = new Uint8Array(SLOT_BYTES)
@@ -125,7 +127,7 @@ export class StoreMark {
     this.#sequence = sequence
     this.#acknowledged = acknowledged
     this.#synced = synced
-    this.#boot = readBoot()
+    this.#boot = readBootId()
     this.#file = openForUpdate(path)
     try {
       this.#writeBoth(false)
@@ -137,18 +139,18 @@ export class StoreMark {
   }
 
   /**
-   * Whether the files were deleted or moved while the store was open. Open handles continue to work, and LevelDB
-   * would take any files that now have these names for its own. Checked before the first batch of each second, or
-   * always with `now`.
+   * Reports whether the files were deleted or moved while the store was open. Open handles keep working, and LevelDB
+   * would mistake any files that now have these names for its own. The check runs before the first batch of each
+   * second, or always with `force`.
    */
-  wasMoved(now: boolean): boolean {
-    if (this.#closed || (this.#timer !== undefined && !now)) return false
+  wasMoved(force: boolean): boolean {
+    if (this.#closed || (this.#timer !== undefined && !force)) return false
     try {
       if (statSync(this.#path, { throwIfNoEntry: false })?.ino === fstatSync(this.#file).ino) return false
       // Some file systems change the inode number of an open file. Then the file still has what was written last.
       return readMark(this.#path).sequence !== this.#sequence
     } catch {
-      // A disk that does not answer has not lost the file.
+      // An I/O error does not mean that the file is gone.
       return false
     }
   }
@@ -175,7 +177,7 @@ export class StoreMark {
     }
   }
 
-  /** `clean`: the database was closed properly before. */
+  /** `clean` means that the database has already been closed properly. */
   async close(clean: boolean): Promise<void> {
     if (this.#closed) return
     this.#closed = true

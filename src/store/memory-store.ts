@@ -4,7 +4,7 @@ import { assert } from '../base/assert.ts'
 import { SkeinError } from '../base/errors.ts'
 import { Writer } from '../base/msgpack.ts'
 import { SortedRows } from '../base/sorted-rows.ts'
-import { reaches, reservedByte } from './store.ts'
+import { satisfiesDurability, reservedByte } from './store.ts'
 import type {
   Batch,
   OpeningReport,
@@ -17,7 +17,7 @@ import type {
   StoreSupport,
 } from './store.ts'
 
-const all: RowRange = { gte: Uint8Array.of(), lt: Uint8Array.of(reservedByte) }
+const allRows: RowRange = { gte: Uint8Array.of(), lt: Uint8Array.of(reservedByte) }
 
 export function assertUserKey(key: Uint8Array): void {
   assert(key.length > 0 && key[0] !== reservedByte, 'row keys are not empty and stay out of the reserved byte')
@@ -164,7 +164,7 @@ export class MemoryStore implements Store {
     this.#assertOpen()
     let rows = 0
     let sizeBytes = 0
-    for (const page of this.#rows.pages(all)) {
+    for (const page of this.#rows.pages(allRows)) {
       rows += page.length
       for (const [key, value] of page) sizeBytes += key.length + value.length
     }
@@ -190,7 +190,7 @@ export class MemoryStore implements Store {
 }
 
 export function assertDurability(supports: StoreSupport, durability: Durability): void {
-  if (reaches(supports.durability, durability)) return
+  if (satisfiesDurability(supports.durability, durability)) return
   throw new SkeinError(
     'invalid_argument',
     `This store cannot keep rows at durability "${durability}": ${supports.reason ?? 'no reason given'}.`,

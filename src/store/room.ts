@@ -12,22 +12,23 @@ const MARGIN_BYTES = MEBIBYTE
 const chunk: Uint8Array = new Uint8Array(MEBIBYTE).fill(0x5a)
 
 /**
- * Throws `store_full` unless the database can be opened and can then take `needBytes`. That much is actually written
- * and removed again, because quotas do not show in the free space.
+ * Throws `store_full` unless there is space to open the database and then write `needBytes`. That amount is actually
+ * written and removed again, because quotas do not show in the free space.
  */
-export async function assertRoom(dir: string, needBytes: number): Promise<void> {
-  let need = needBytes + MARGIN_BYTES
-  for (const file of await listLevelFiles(join(dir, names.db))) if (file.kind === 'log') need += file.sizeBytes
+export async function assertFreeSpace(dir: string, needBytes: number): Promise<void> {
+  let totalBytes = needBytes + MARGIN_BYTES
+  for (const file of await listLevelFiles(join(dir, names.db))) if (file.kind === 'log') totalBytes += file.sizeBytes
   const { bavail, bsize } = await statfs(dir)
   const freeBytes = bavail * bsize
-  if (freeBytes < need) {
-    const what = `The disk under ${dir} has ${freeBytes} bytes free and needs ${need}.`
-    throw new SkeinError('store_full', what, { dir, freeBytes, needBytes: need })
+  if (freeBytes < totalBytes) {
+    const message = `The disk under ${dir} has ${freeBytes} bytes free and needs ${totalBytes}.`
+    throw new SkeinError('store_full', message, { dir, freeBytes, needBytes: totalBytes })
   }
   const path = join(dir, names.probe)
   try {
     await using file = await open(path, 'w')
-    for (let at = 0; at < need; at += chunk.length) await file.write(chunk, 0, Math.min(chunk.length, need - at))
+    for (let at = 0; at < totalBytes; at += chunk.length)
+      await file.write(chunk, 0, Math.min(chunk.length, totalBytes - at))
     await file.sync()
   } finally {
     await rm(path, { force: true })

@@ -1,40 +1,43 @@
 /**
- * The possible answers to the question of a task: when each one is right, and its consequence, with
- * the recommended one first. The console, the command line, HTTP and MCP show the same.
+ * The decisions available for an escalated task: when each is appropriate and what it does, with the recommended one
+ * first. The console, the command line, HTTP and MCP all show the same list.
  */
 import type { Value } from '../base/value.ts'
-import { jsonValue, object, text, truth, whole, type ValueOf } from '../base/schema.ts'
+import { jsonValue, object, string, boolean, integer, type ValueOf } from '../base/schema.ts'
 import { repairQuestion } from './repair-question.ts'
-import { receiptsOf, type Question, type Why } from './phase.ts'
+import { receiptsOf, type Escalation, type EscalationReason } from './phase.ts'
 import type { Task } from './task.ts'
 
-export const possibleAnswer = object({
-  answer: text,
-  'when?': { ...text, description: 'When it is right.' },
-  effect: { ...text, description: 'What follows from it.' },
-  'acts?': { ...truth, description: 'Something is done outside.' },
-  'takesReceipt?': { ...truth, description: 'The name of the thing at its provider may follow.' },
-  'isRecommended?': truth,
+export const taskDecisionOption = object({
+  answer: string,
+  'when?': { ...string, description: 'When it is right.' },
+  effect: { ...string, description: 'What follows from it.' },
+  'acts?': { ...boolean, description: 'Something is done outside.' },
+  'takesReceipt?': { ...boolean, description: 'The name of the thing at its provider may follow.' },
+  'isRecommended?': boolean,
 })
-export type PossibleAnswer = ValueOf<typeof possibleAnswer>
+export type TaskDecisionOption = ValueOf<typeof taskDecisionOption>
 
-/** `isMissing`: the provider does not have it, although everything should show by now. */
-export const presentLook = object(
-  { at: whole, says: text, 'shows?': jsonValue, 'receipt?': text, 'isMissing?': truth },
+/**
+ * The current state at the provider. `isMissing` means that the provider does not have the resource, although the
+ * visibility delay has passed.
+ */
+export const currentObservation = object(
+  { at: integer, says: string, 'shows?': jsonValue, 'receipt?': string, 'isMissing?': boolean },
   'The present state at the provider. Only in the answer of `look`.',
 )
-export type PresentLook = ValueOf<typeof presentLook>
+export type CurrentObservation = ValueOf<typeof currentObservation>
 
 export type DuplicateRisk = 'none' | 'high'
 
-/** Whether something may have happened outside already, so that a wrong answer does it twice. */
+/** Rates whether the external effect may already have happened, so that a wrong decision would duplicate it. */
 export function duplicateRisk(why: Value | undefined): DuplicateRisk {
   return why === 'unknown' || why === 'twice' ? 'high' : 'none'
 }
 
-const toProgram = 'The program that asks gets this answer.'
+const passedToApplication = 'The program that asks gets this answer.'
 
-const usual: Readonly<Record<string, Omit<PossibleAnswer, 'answer'>>> = {
+const standardOptions: Readonly<Record<string, Omit<TaskDecisionOption, 'answer'>>> = {
   yes: { when: 'It should happen', effect: 'A worker does it.' },
   no: { when: 'It should not happen', effect: 'It is not done.' },
   done: {
@@ -50,39 +53,40 @@ const usual: Readonly<Record<string, Omit<PossibleAnswer, 'answer'>>> = {
   keep: { when: 'All of it is wanted', effect: 'Everything stays as it is. Nothing happens outside.' },
 }
 
-/** The possible answers. Without any, every text is one. */
-export function answersTo(question: Question, task: Task): readonly PossibleAnswer[] {
+/** Returns the available decisions. An empty list means that any text is accepted. */
+export function decisionOptionsOf(question: Escalation, task: Task): readonly TaskDecisionOption[] {
   const { settings, inputs, steps } = task
   const { why, options } = question
   const isEffect = settings.effect !== undefined
   if (why === 'ask') {
     const { effects } = settings.ask ?? {}
-    return options.map((answer, at) => ({ answer, effect: effects?.[at] ?? toProgram }))
+    return options.map((answer, at) => ({ answer, effect: effects?.[at] ?? passedToApplication }))
   }
-  const all = options.map((answer): PossibleAnswer => {
+  const candidates = options.map((answer): TaskDecisionOption => {
     if (why === 'input' && answer !== 'keep' && answer !== 'drop') {
       const input = inputs[Number(answer) - 1] ?? null
       return { answer, when: `This one counts: ${JSON.stringify(input)}`, effect: 'A worker does it with this input.' }
     }
-    if (answer === 'repeat') return { answer, ...repeated(task) }
+    if (answer === 'repeat') return { answer, ...repeatOption(task) }
     if (why === 'twice' && answer.startsWith('undo ')) {
-      const [receipt, others] = [answer.slice(5), receiptsOf(task).filter((one) => `undo ${one}` !== answer)]
+      const [receipt, others] = [answer.slice(5), receiptsOf(task).filter((other) => `undo ${other}` !== answer)]
       const effect = `A worker takes ${receipt} back, outside.`
       return { answer, when: `Only ${others.join(' and ')} is wanted`, effect, acts: true }
     }
-    const known = Object.hasOwn(usual, answer) ? usual[answer] : undefined
-    if (known === undefined) return { answer, effect: toProgram }
-    const isTakingBack = (answer === 'drop' || answer === 'no') && steps.length > 0
-    const effect = isTakingBack ? 'Its finished steps are taken back, the last one first.' : known.effect
-    const acts = isTakingBack || (isEffect && (answer === 'yes' || answer === 'retry'))
-    return { answer, ...known, effect, ...(acts && { acts }) }
+    const standard = Object.hasOwn(standardOptions, answer) ? standardOptions[answer] : undefined
+    if (standard === undefined) return { answer, effect: passedToApplication }
+    const compensates = (answer === 'drop' || answer === 'no') && steps.length > 0
+    const effect = compensates ? 'Its finished steps are taken back, the last one first.' : standard.effect
+    const acts = compensates || (isEffect && (answer === 'yes' || answer === 'retry'))
+    return { answer, ...standard, effect, ...(acts && { acts }) }
   })
   const best = recommended(why, task)
-  return best === undefined ? all : first(all, ({ answer }) => answer.startsWith(best))
+  return best === undefined ? candidates : recommendFirst(candidates, ({ answer }) => answer.startsWith(best))
 }
 
-function repeated({ settings: { effect } }: Task): Omit<PossibleAnswer, 'answer'> {
-  // Under a new key a provider makes a new thing. Without keys it is asked first.
+function repeatOption({ settings: { effect } }: Task): Omit<TaskDecisionOption, 'answer'> {
+  // With a new idempotency key, the provider would create a new resource. A provider without keys is queried first
+  // instead.
   return effect?.findAfterMs !== undefined && effect.keyForMs === undefined
     ? {
         when: 'You are not sure, or it is not there',
@@ -96,8 +100,8 @@ function repeated({ settings: { effect } }: Task): Omit<PossibleAnswer, 'answer'
       }
 }
 
-/** The answer that does no harm, whatever has happened. Most approvals and free choices have none. */
-function recommended(why: Why, task: Task): string | undefined {
+/** Returns the decision that is safe whatever has happened. Most approvals and free-form prompts have none. */
+function recommended(why: EscalationReason, task: Task): string | undefined {
   const { effect } = task.settings
   if (why === 'unknown')
     return effect?.findAfterMs !== undefined && effect.keyForMs === undefined ? 'repeat' : undefined
@@ -106,34 +110,34 @@ function recommended(why: Why, task: Task): string | undefined {
   return `undo ${receiptsOf(task).at(-1) ?? ''}`
 }
 
-function first(
-  all: readonly PossibleAnswer[],
-  isBest: (answer: PossibleAnswer) => boolean,
-  changed: Partial<PossibleAnswer> = {},
-): readonly PossibleAnswer[] {
-  const best = all.find(isBest)
-  if (best === undefined) return all
-  const others = all.filter((one) => one !== best).map(({ isRecommended: _no, ...one }) => one)
-  return [{ ...best, ...changed, isRecommended: true }, ...others]
+function recommendFirst(
+  options: readonly TaskDecisionOption[],
+  isBest: (answer: TaskDecisionOption) => boolean,
+  overrides: Partial<TaskDecisionOption> = {},
+): readonly TaskDecisionOption[] {
+  const best = options.find(isBest)
+  if (best === undefined) return options
+  const others = options.filter((option) => option !== best).map(({ isRecommended: _no, ...option }) => option)
+  return [{ ...best, ...overrides, isRecommended: true }, ...others]
 }
 
-/** The same answers after a look at the provider. */
-export function answersAfter(
-  all: readonly PossibleAnswer[],
-  { receipt, isMissing }: PresentLook,
-): readonly PossibleAnswer[] {
+/** Updates the available decisions with an observation of the provider. */
+export function optionsAfterObservation(
+  options: readonly TaskDecisionOption[],
+  { receipt, isMissing }: CurrentObservation,
+): readonly TaskDecisionOption[] {
   if (receipt !== undefined) {
     const answer = { answer: `done ${receipt}`, when: `The provider has it: ${receipt}` }
-    return first(all, (one) => one.answer === 'done', answer).map(({ takesReceipt, ...one }) =>
-      takesReceipt === true && one.isRecommended !== true ? { ...one, takesReceipt } : one,
+    return recommendFirst(options, (option) => option.answer === 'done', answer).map(({ takesReceipt, ...option }) =>
+      takesReceipt === true && option.isRecommended !== true ? { ...option, takesReceipt } : option,
     )
   }
-  if (isMissing !== true) return all
-  return first(all, ({ answer }) => answer === 'repeat', { when: 'The provider does not have it' })
+  if (isMissing !== true) return options
+  return recommendFirst(options, ({ answer }) => answer === 'repeat', { when: 'The provider does not have it' })
 }
 
-/** The next step, in a sentence. */
-export function adviceOf(why: Why, answers: readonly PossibleAnswer[]): string {
+/** Returns one sentence of advice on what to do next. */
+export function adviceOf(why: EscalationReason, answers: readonly TaskDecisionOption[]): string {
   const [best] = answers
   if (best === undefined) return 'Answer in your own words.'
   if (best.isRecommended === true) return `Answer “${best.answer}”: ${best.effect}`

@@ -1,10 +1,10 @@
 /** Requests of one node that are answered in an unlucky order. `test/simulation/arbiter.scheduled.test.ts` has whole fleets. */
 import { expect, test } from 'vitest'
 import { Storage } from '../../test/simulation/arbiter.ts'
-import { Claims, knownClaims } from './claims.ts'
+import { TaskLocks, lockHistoryOf } from './claims.ts'
 import { FleetArbiter, type Reply, type ArbiterRequest, type ArbiterSteps } from './fleet-arbiter.ts'
 import type { Clocks } from './task-index.ts'
-import { taskIn } from './task.ts'
+import { parseTask } from './task.ts'
 
 const nothingKnown = { number: 0, has: () => false }
 
@@ -20,11 +20,11 @@ class PromptStorage extends Storage {
 let nowMs = 0
 let names = 0
 
-function claimsOf(node: string): Claims {
+function claimsOf(node: string): TaskLocks {
   const clocks = (): Clocks => ({ steadyMs: nowMs, wallMs: nowMs })
   const shared = { node, sessionMs: 1_000, unique: () => String(names++) }
   const fleet = { name: 'it', isFleetBucket: false, steadyMs: () => nowMs, known: () => [], isMember: () => true }
-  return new Claims({ ...shared, clocks, arbiter: new FleetArbiter({ ...shared, ...fleet }) })
+  return new TaskLocks({ ...shared, clocks, arbiter: new FleetArbiter({ ...shared, ...fleet }) })
 }
 
 /** Goes on until the request for such an object has been carried out. Returns its answer, which is still under way. */
@@ -87,9 +87,12 @@ test('[TA33] once a person has decided about a lost owner, the next owners do no
   expect(storage.do(bob.take('refund', nothingKnown))).toMatchObject({ number: 2, isTakeover: true })
   // Bob has put this on record for what Ann may have done, and the task waits for a person.
   const attempts = { '1999-missing': { start: [{ by: 'unknown', at: 0 }], lost: true } }
-  const task = taskIn({ value: { input: [1], options: [{ exclusive: true, effect: {} }], attempts }, concurrent: [] })
+  const task = parseTask({
+    value: { input: [1], options: [{ exclusive: true, effect: {} }], attempts },
+    concurrent: [],
+  })
   storage.do(bob.free('refund', '1999-missing'))
-  expect(storage.do(cat.take('refund', knownClaims(task)))).toMatchObject({ number: 3, isTakeover: false })
+  expect(storage.do(cat.take('refund', lockHistoryOf(task)))).toMatchObject({ number: 3, isTakeover: false })
 })
 
 test('[TA30] a session counts from the time at which its write was sent, not from the answer', () => {

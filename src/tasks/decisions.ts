@@ -1,13 +1,16 @@
-/** Decisions about tasks: answers to their questions, and taking back what was done. Each is part of one transaction. */
+/**
+ * Decisions about tasks: resolving escalations, cancelling, and compensating completed work. Each function runs within
+ * one transaction.
+ */
 import { SkeinError } from '../base/errors.ts'
 import type { Value } from '../base/value.ts'
 import { addTask, heldAttempt, endUndo, withoutUndefined, readTask } from './attempts.ts'
 import type { TaskEntry, RecordWriter } from './attempts.ts'
-import { doubtsIn, madeBy, phaseOf, receiptIn, thingOf, type Phase } from './phase.ts'
-import { idOfTask, isUnclear, keyOfTask, undoId, type Attempt, type Task } from './task.ts'
+import { inDoubtAttempts, successfulAttempts, phaseOf, receiptOfEnding, resourceIdOf, type Phase } from './phase.ts'
+import { idOfTask, hasUnknownOutcome, keyOfTask, undoId, type Attempt, type Task } from './task.ts'
 import type { NewTask } from './new-task.ts'
 
-/** What can be decided about a task that asks nothing. */
+/** Returns the decisions that are valid for a task in this phase. */
 function optionsOf(phase: Phase, { settings, steps }: Task): readonly string[] {
   if (phase.kind === 'asking') return phase.question.options
   if (phase.kind === 'done') return settings.undo === true || steps.length > 0 ? ['undo'] : []
@@ -15,42 +18,45 @@ function optionsOf(phase: Phase, { settings, steps }: Task): readonly string[] {
   return phase.kind === 'running' ? ['drop'] : ['retry', 'drop']
 }
 
-/** Answers the question of a task, or drops one that asks nothing. Throws `conflict_settled` if there is nothing to decide. */
-export function decideTask(entry: TaskEntry, given: string, writer: RecordWriter, reason?: string): void {
+/**
+ * Decides an escalated task, or cancels, retries or undoes one that is not escalated. Throws `conflict_settled` if
+ * there is nothing to decide.
+ */
+export function decideTask(entry: TaskEntry, choice: string, writer: RecordWriter, reason?: string): void {
   const task = readTask(entry)
   if (task === undefined) throw new SkeinError('not_found', `there is no task ${entry.key}`, { key: entry.key })
   const phase = phaseOf(task)
   const options = optionsOf(phase, task)
   const { decision } = task
-  const isStanding = phase.kind !== 'asking' && decision?.fence === (task.attempts.at(-1)?.fence ?? 0)
-  if (isStanding && given === [decision.answer, decision.receipt ?? []].flat().join(' ')) {
-    // Its agent did not get the answer to this call, and asks again.
+  const isDecisionCurrent = phase.kind !== 'asking' && decision?.fence === (task.attempts.at(-1)?.fence ?? 0)
+  if (isDecisionCurrent && choice === [decision.answer, decision.receipt ?? []].flat().join(' ')) {
+    // The same agent is retrying a call whose response it did not receive.
     if (decision.by === writer.agent) return
-    throw new SkeinError('conflict_settled', `${decision.by} has decided this already: ${given}`, { key: entry.key })
+    throw new SkeinError('conflict_settled', `${decision.by} has decided this already: ${choice}`, { key: entry.key })
   }
-  const isFree = phase.kind === 'asking' && phase.question.why === 'ask'
-  const [, answer = given, receipt] = (isFree ? undefined : /^(done|undo) (.+)$/s.exec(given)) ?? []
-  // Not to agree is to drop the task.
-  const isRefusal = given === 'drop' && options.includes('no')
-  const isOption = options.includes(given) || (answer === 'done' && options.includes(answer)) || isRefusal
-  if (!isOption && !(isFree && (options.length === 0 || given === 'drop'))) {
+  const isFreeForm = phase.kind === 'asking' && phase.question.why === 'ask'
+  const [, answer = choice, receipt] = (isFreeForm ? undefined : /^(done|undo) (.+)$/s.exec(choice)) ?? []
+  // Cancelling a task that awaits approval counts as a rejection.
+  const isRejection = choice === 'drop' && options.includes('no')
+  const isOption = options.includes(choice) || (answer === 'done' && options.includes(answer)) || isRejection
+  if (!isOption && !(isFreeForm && (options.length === 0 || choice === 'drop'))) {
     if (options.length === 0)
       throw new SkeinError('conflict_settled', `${entry.key} is done already`, { key: entry.key })
-    throw new SkeinError('invalid_argument', `${entry.key} takes the answers ${options.join(', ')}, not ${given}`, {
+    throw new SkeinError('invalid_argument', `${entry.key} takes the answers ${options.join(', ')}, not ${choice}`, {
       argument: 'answer',
       options,
     })
   }
-  const made = madeBy(task)
+  const successes = successfulAttempts(task)
   const { agent: by, nowMs: at } = writer
   const fence = task.attempts.at(-1)?.fence ?? 0
   if (answer === 'keep') {
-    const accepted = [...made, ...task.attempts.filter(isUnclear)]
+    const accepted = [...successes, ...task.attempts.filter(hasUnknownOutcome)]
     return entry.set({ attempts: Object.fromEntries(accepted.map(({ id }) => [id, { kept: true }])) })
   }
   if (phase.kind === 'asking' && phase.question.why === 'input' && answer !== 'drop') {
     entry.set({ input: [task.inputs[Number(answer) - 1] as Value] })
-    // An agreement may be about the other input. Somebody may also be giving it now, at another node.
+    // An approval may refer to the other input, and one may be granted concurrently on another node.
     if (task.settings.approve === true || decision?.isAgreed === true) {
       entry.set({
         decision: [withoutUndefined({ answer: 'retry', fence, settles: decision?.settles, by, at, reason })],
@@ -59,63 +65,71 @@ export function decideTask(entry: TaskEntry, given: string, writer: RecordWriter
     return
   }
   if (phase.kind === 'asking' && answer === 'undo') {
-    // The other thing that was made stays.
-    return undoThing(entry, task, receipt)
+    // Undo only this duplicate. The other resource stays.
+    return undoResource(entry, task, receipt)
   }
   if (phase.kind === 'done' && answer === 'undo') {
-    const receipts = new Set(made.map(({ end }) => receiptIn(end)))
-    for (const one of receipts.size === 0 ? [phase.receipt] : receipts) undoThing(entry, task, one)
+    const receipts = new Set(successes.map(({ end }) => receiptOfEnding(end)))
+    for (const resourceReceipt of receipts.size === 0 ? [phase.receipt] : receipts)
+      undoResource(entry, task, resourceReceipt)
   }
   if (['drop', 'no'].includes(answer) && task.steps.length > 0) undoSteps(entry, task)
-  const settled = settledBy(answer, task, phase)
+  const settled = attemptsResolvedBy(answer, task, phase)
   const settles = settled.length === 0 ? undefined : settled
-  // A task that was dropped and is retried needs a new agreement.
+  // A cancelled task that is retried needs a new approval.
   const isAgreed = ['retry', 'repeat'].includes(answer) && decision?.isAgreed === true ? true : undefined
   entry.set({ decision: [withoutUndefined({ answer, isAgreed, receipt, fence, settles, by, at, reason })] })
   if (['done', 'drop'].includes(answer)) endUndo(entry, answer === 'done')
 }
 
-/** The attempts at an effect that may have acted, and about which this answer says enough. */
-function settledBy(answer: string, task: Task, phase: Phase): readonly string[] {
+/** Returns the ids of the in-doubt attempts at an effect that this decision resolves. */
+function attemptsResolvedBy(answer: string, task: Task, phase: Phase): readonly string[] {
   const { attempts, decision, settings } = task
   if (settings.effect === undefined) return []
-  const before = decision?.settles ?? []
-  // These answers say nothing about what has happened, and neither did the drop before a `retry`.
-  if (['retry', 'yes', 'no'].includes(answer)) return phase.kind === 'dropped' ? [] : before
-  // Attempts that a later one has cleared up are left out: it may have found the thing of an attempt that is not known here yet.
-  // To take back what one attempt made says nothing about another one that is still at work.
+  const alreadyResolved = decision?.settles ?? []
+  // These decisions do not state what happened, and neither did a cancellation that precedes a `retry`.
+  if (['retry', 'yes', 'no'].includes(answer)) return phase.kind === 'dropped' ? [] : alreadyResolved
+  // Attempts that a later attempt has resolved are excluded: it may have found the resource of an attempt that this
+  // node has not received yet.
+  // Undoing one attempt's resource says nothing about another attempt that is still running.
   const running = answer === 'undo' ? [] : attempts.filter(({ end, isLost }) => end === undefined && !isLost)
-  const open = [...running, ...doubtsIn(task)]
-  const settled = new Set([...before, ...open.map(({ id }) => id)])
-  // An attempt that could not tell either has cleared up nothing, so the answer is also about those that it knew.
-  for (const one of attempts.toReversed()) if (settled.has(one.id)) for (const id of one.doubts) settled.add(id)
-  return [...settled]
+  const open = [...running, ...inDoubtAttempts(task)]
+  const resolved = new Set([...alreadyResolved, ...open.map(({ id }) => id)])
+  // An attempt whose own outcome is unknown resolved nothing, so the decision also covers the in-doubt attempts that it
+  // knew of.
+  for (const attempt of attempts.toReversed())
+    if (resolved.has(attempt.id)) for (const id of attempt.doubts) resolved.add(id)
+  return [...resolved]
 }
 
-/** What an undo gets as its input. */
+/** The input of a compensation task. */
 export interface Undo {
   readonly of: string
-  /** False for a workflow that was dropped before its end. */
+  /** False for a workflow that was cancelled before it finished. */
   readonly isDone: boolean
   readonly input: Value
   readonly result: Value
   readonly receipt?: string
-  /** Of a workflow: its steps, the last one first. */
+  /** For a workflow, its steps in reverse order. */
   readonly steps: readonly string[]
 }
 
-/** Has something that the task made taken back. Attempts with the same receipt made one thing. */
-function undoThing(
+/**
+ * Enqueues the compensation of a resource that the task created. Attempts with the same receipt created the same
+ * resource.
+ */
+function undoResource(
   entry: TaskEntry,
   { inputs, settings, steps, attempts: all }: Task,
   receipt: string | undefined,
 ): void {
-  const made = all.filter(({ end, isUndone }) => end?.kind === 'done' && !isUndone && end.receipt === receipt)
-  const last = made.at(-1)
-  // A person may have said that it was done. Then the attempt that may have acted has made it.
-  const makers = last === undefined ? all.filter((one) => isUnclear(one) && !one.isUndone).slice(-1) : made
+  const successes = all.filter(({ end, isUndone }) => end?.kind === 'done' && !isUndone && end.receipt === receipt)
+  const last = successes.at(-1)
+  // An operator may have declared the task done. The last attempt with an unknown outcome then counts as the creator.
+  const creators =
+    last === undefined ? all.filter((attempt) => hasUnknownOutcome(attempt) && !attempt.isUndone).slice(-1) : successes
   const mark = { undone: true, undo: last?.id ?? '0' }
-  if (makers.length > 0) entry.set({ attempts: Object.fromEntries(makers.map(({ id }) => [id, mark])) })
+  if (creators.length > 0) entry.set({ attempts: Object.fromEntries(creators.map(({ id }) => [id, mark])) })
   const end = last?.end
   const [input = null] = inputs
   const { effect, exclusive, leaseMs, attempts } = settings
@@ -134,7 +148,7 @@ function undoThing(
   })
 }
 
-/** Takes back the steps of a workflow that was dropped, the last one first. */
+/** Enqueues the compensation of a cancelled workflow's steps, in reverse order. */
 function undoSteps(entry: TaskEntry, { attempts, steps, settings: { exclusive } }: Task): void {
   const of = idOfTask(entry.key)
   const undo: Undo = { of, isDone: false, input: null, result: null, steps: steps.toReversed() }
@@ -142,12 +156,17 @@ function undoSteps(entry: TaskEntry, { attempts, steps, settings: { exclusive } 
   addTask(entry.other(keyOfTask(id)), { input: undo as unknown as Value, ...withoutUndefined({ exclusive }) })
 }
 
-/** More workflows than this are not remembered. A step that so many asked for stays. */
-const mostFor = 100
-/** Stands among the workflows of a step for a caller that was there before them. The step is always needed then. */
-const somebody = '*'
+/** Maximum number of workflows recorded per step. A step that reaches this limit is never compensated. */
+const maxWorkflowsPerStep = 100
+/**
+ * Listed among a step's workflows if the task existed before any of them requested it. Such a step is always needed.
+ */
+const directCaller = '*'
 
-/** The attempt at a workflow asks for another task. Adds it, unless it is there. */
+/**
+ * Records that an attempt at a workflow requires another task as a step. Adds that task if it does not exist, and
+ * returns whether it was added.
+ */
 export function addStep(workflow: TaskEntry, attempt: string, step: TaskEntry, task: NewTask): boolean {
   heldAttempt(workflow, attempt)
   if (readTask(workflow)?.settings.effect !== undefined) {
@@ -163,22 +182,23 @@ export function addStep(workflow: TaskEntry, attempt: string, step: TaskEntry, t
   const isNew = addTask(step, isExclusive ? { ...task, exclusive: true } : task)
   const [stepId, workflowId] = [idOfTask(step.key), idOfTask(workflow.key)]
   const steps = readTask(workflow)?.steps ?? []
-  const known = readTask(step)?.for ?? []
+  const workflows = readTask(step)?.for ?? []
   if (!steps.includes(stepId)) workflow.set({ steps: { [stepId]: steps.length + 1 } })
-  const isOwn = isNew || known.length > 0
-  if (!known.includes(workflowId) && known.length < mostFor) {
-    step.set({ for: { [workflowId]: true, ...(!isOwn && { [somebody]: true }) } })
+  const isOwn = isNew || workflows.length > 0
+  if (!workflows.includes(workflowId) && workflows.length < maxWorkflowsPerStep) {
+    step.set({ for: { [workflowId]: true, ...(!isOwn && { [directCaller]: true }) } })
   }
   return isNew
 }
 
 /**
- * Takes a step back for a workflow that was dropped, unless another one needs it. A task that the workflow did not ask for stays as it is.
- * Returns the task that has to be over first: the step itself, as long as its outcome is open, or the one that undoes it.
+ * Compensates a step of a cancelled workflow, unless another workflow needs it. A task that the workflow did not
+ * request is left unchanged. Returns the id of the task to wait for: the step itself while its outcome is undetermined,
+ * otherwise its compensation task.
  */
-export function takeBack(step: TaskEntry, workflowId: string, writer: RecordWriter): string | undefined {
+export function compensateStep(step: TaskEntry, workflowId: string, writer: RecordWriter): string | undefined {
   const task = readTask(step)
-  if (task === undefined || !task.for.includes(workflowId) || task.for.length >= mostFor) return undefined
+  if (task === undefined || !task.for.includes(workflowId) || task.for.length >= maxWorkflowsPerStep) return undefined
   if (isNeeded(step, task, workflowId)) return undefined
   const phase = phaseOf(task)
   const id = idOfTask(step.key)
@@ -195,59 +215,71 @@ export function takeBack(step: TaskEntry, workflowId: string, writer: RecordWrit
   return answer === 'undo' ? undo() : undefined
 }
 
-/** A workflow may have been retried. What another one made may be in use, although that one was deleted long ago. */
+/**
+ * Reports whether any caller still needs the step. A cancelled workflow may have been retried, and another workflow's
+ * resources may be in use long after its record was deleted.
+ */
 function isNeeded(step: TaskEntry, task: Task, workflowId?: string): boolean {
   return task.for.some((id) => {
-    if (id === somebody) return true
+    if (id === directCaller) return true
     const workflow = readTask(step.other(keyOfTask(id)))
     return workflow === undefined ? id !== workflowId : phaseOf(workflow).kind !== 'dropped'
   })
 }
 
-/** Whether the undo of a dropped workflow is still to come to the step, or was dropped by a person. */
-function isLeftToUndo(step: TaskEntry, task: Task): boolean {
+/**
+ * Reports whether a cancelled workflow's compensation has yet to reach the step, or was itself cancelled by an
+ * operator.
+ */
+function isUndoPending(step: TaskEntry, task: Task): boolean {
   return task.for.some((id) => {
     const attempts = readTask(step.other(keyOfTask(id)))?.attempts ?? []
-    const undos = [undefined, ...attempts].map((one) => readTask(step.other(keyOfTask(undoId(id, one?.id)))))
+    const undos = [undefined, ...attempts].map((attempt) => readTask(step.other(keyOfTask(undoId(id, attempt?.id)))))
     return undos.some((undo) => undo !== undefined && phaseOf(undo).kind !== 'done')
   })
 }
 
 /**
- * Takes back what one side of a cut has made after the other one had taken the task back, or dropped the workflow that asked for it. If another
- * workflow needs the thing, and it may not exist any more, somebody is asked. Returns whether there was something to do.
+ * Compensates a resource that was created on one side of a partition after the other side had undone the task or
+ * cancelled its workflow. If another workflow needs the resource and it may no longer exist, escalates the task
+ * instead. Returns whether anything was written.
  */
-export function takeBackLate(entry: TaskEntry, { agent: by, nowMs: at }: RecordWriter): boolean {
+export function compensateLate(entry: TaskEntry, { agent: by, nowMs: at }: RecordWriter): boolean {
   const task = readTask(entry)
   const phase = task && phaseOf(task)
   if (task === undefined || phase?.kind !== 'done' || !optionsOf(phase, task).includes('undo')) return false
   const { attempts, decision, settings } = task
-  const isTakenBack = decision?.answer === 'undo'
+  const isCompensated = decision?.answer === 'undo'
   const isOrphan = task.for.length > 0 && !isNeeded(entry, task)
-  // After `retry` and `done`, somebody wants the thing although its workflow was dropped.
-  const isLate = isOrphan && !['retry', 'done'].includes(decision?.answer ?? '') && !isLeftToUndo(entry, task)
-  const isAsked = task.for.some((id) => {
+  // A `retry` or `done` decision means that an operator wants the resource although its workflow was cancelled.
+  const isLate = isOrphan && !['retry', 'done'].includes(decision?.answer ?? '') && !isUndoPending(entry, task)
+  const isEscalated = task.for.some((id) => {
     const workflow = readTask(entry.other(keyOfTask(id)))
     return workflow !== undefined && phaseOf(workflow).kind === 'asking'
   })
-  if (isAsked || (!isTakenBack && !isLate)) return false
-  const twinOf = (one: Attempt): Attempt | undefined =>
-    attempts.find((other) => other.isUndone && other.round === one.round && thingOf(task, other) === thingOf(task, one))
-  const twins = madeBy(task).filter((one) => twinOf(one) !== undefined)
-  if (isTakenBack && task.for.length > 0 && !isOrphan) {
+  if (isEscalated || (!isCompensated && !isLate)) return false
+  const twinOf = (attempt: Attempt): Attempt | undefined =>
+    attempts.find(
+      (other) =>
+        other.isUndone && other.round === attempt.round && resourceIdOf(task, other) === resourceIdOf(task, attempt),
+    )
+  const twins = successfulAttempts(task).filter((attempt) => twinOf(attempt) !== undefined)
+  if (isCompensated && task.for.length > 0 && !isOrphan) {
     const end = [{ kind: 'unclear', at, error: 'it was made, and taken back on the other side of a cut network' }]
     if (twins.length > 0) entry.set({ attempts: Object.fromEntries(twins.map(({ id }) => [id, { end, asks: true }])) })
     return twins.length > 0
   }
-  // A thing that was undone does not come back under a name that its provider chose. Under one that the program chose, it may.
+  // An undone resource cannot reappear under an id that the provider chose. It can under a name that the application
+  // chose.
   const isNamed = settings.effect === undefined || settings.effect.keyForMs === Number.MAX_SAFE_INTEGER
-  for (const one of isNamed ? [] : twins) {
-    const twin = twinOf(one) as Attempt
+  for (const attempt of isNamed ? [] : twins) {
+    const twin = twinOf(attempt) as Attempt
     const mark = { undone: true, undo: twin.undo ?? twin.id, ...(twin.isRemoved && { removed: true }) }
-    entry.set({ attempts: { [one.id]: mark } })
+    entry.set({ attempts: { [attempt.id]: mark } })
   }
-  const left = readTask(entry) ?? task
-  for (const receipt of new Set(madeBy(left).map(({ end }) => receiptIn(end)))) undoThing(entry, left, receipt)
+  const updated = readTask(entry) ?? task
+  for (const receipt of new Set(successfulAttempts(updated).map(({ end }) => receiptOfEnding(end))))
+    undoResource(entry, updated, receipt)
   const reason = 'it had been taken back on the other side of a cut network'
   const fence = attempts.at(-1)?.fence
   entry.set({ decision: [withoutUndefined({ answer: 'undo', fence, settles: decision?.settles, by, at, reason })] })

@@ -1,23 +1,26 @@
 /**
- * The arbiter of the fleet: storage with conditional writes. Its object `fleet` has a random id, which each space with exclusive tasks
- * remembers. A node takes and uses claims only while the two are equal.
+ * Verifies the identity of the fleet's arbiter, a store with conditional writes. The arbiter's object `fleet` holds a
+ * random id, which every space with exclusive tasks also records. A node acquires and uses locks only while the two ids
+ * match.
  *
- * Storage that was emptied, restored, or replaced by a standby without the last writes may grant a task twice. There is one way back from all
- * of these, and to other storage. `accept` goes it:
- * 1. `fleet` has no id, so nobody gets a claim.
- * 2. Each member remembers the next id, and forgets its claims. Then all exchange what was done under them.
- * 3. `fleet` has the next id.
+ * Storage that was wiped, restored, or replaced by a standby that lacks the latest writes may grant a lock twice. One
+ * procedure, `accept`, recovers from all of these cases and also migrates to new storage:
+ * 1. Clear the id in `fleet`, so that no node can acquire a lock.
+ * 2. Every member records the next id and discards its locks. The members then exchange the work done under those
+ *    locks.
+ * 3. Write the next id to `fleet`.
  *
- * A node that finds an older state than its own last write begins it by itself. If a member is away, a person decides.
+ * A node that finds the arbiter older than its own last write starts the procedure automatically. If a member is
+ * unreachable, an operator must decide.
  */
 import { SkeinError } from '../base/errors.ts'
-import { fieldsIn, jsonIn } from '../base/value.ts'
+import { asFields, tryParseJson } from '../base/value.ts'
 import type { ArbiterId } from '../replica/arbiter-record.ts'
 
 export interface Stored {
   readonly value: string
   readonly version: string
-  /** The server and its line of history. Another one may lack the last writes. */
+  /** Identifies the server and its timeline. A different one may lack the latest writes. */
   readonly server?: string
 }
 
@@ -25,7 +28,10 @@ export type ArbiterRequest =
   | { readonly kind: 'read'; readonly key: string }
   | { readonly kind: 'write'; readonly key: string; readonly value: string; readonly version: string | undefined }
 
-/** The answer to a read, or the new version after a write. Undefined: there is no object, or another write was faster. */
+/**
+ * The result of a read, or the new version after a write. Undefined if the object does not exist or the write's
+ * condition failed.
+ */
 export type Reply = Stored | string | undefined
 
 export interface Pause {
@@ -33,15 +39,18 @@ export interface Pause {
   readonly ms: number
 }
 
-/** An operation yields its requests, and gets the replies. Throw `noAnswer` into it if nobody knows what came of a request. */
+/**
+ * An operation that yields requests and receives their replies. The driver throws `noAnswer` into it if the outcome of
+ * a request is unknown.
+ */
 export type ArbiterSteps<T> = Generator<ArbiterRequest | Pause, T, unknown>
 
-/** A request got no answer. A write may have happened, or may still happen. */
+/** A request got no response. A write may have taken effect, or may still do so. */
 export const noAnswer: Error = new Error('the arbiter gave no answer')
 
 /**
- * Lets all members remember the id, and exchanges what they have. Throws `not_reached` if a member is away, unless `isForced`. The reply tells
- * whether certainly no member uses a former claim.
+ * Asks the driver to have all members record the id and exchange their changes. Throws `not_reached` if a member is
+ * unreachable, unless `isForced` is set. The reply is true if it is certain that no member still uses an old lock.
  */
 export interface Announcement {
   readonly kind: 'announce'
@@ -55,102 +64,114 @@ interface FleetObject extends ArbiterId {
   readonly server?: string
 }
 
-/** This node opens exclusive work again with `next`, unless another one has replaced the id `before`. A person's order has no `before`. */
-interface Opening {
+/**
+ * A pending recovery: this node re-enables exclusive work under `next`, unless another node has already replaced the id
+ * `before`. `before` is undefined if an operator requested the recovery.
+ */
+interface Recovery {
   readonly next: FleetObject
   readonly before: string | undefined
 }
 
 export interface FleetArbiterHost {
   readonly node: string
-  /** For people. Without secrets. */
+  /** Display name. Contains no secrets. */
   readonly name: string
-  /** It is the bucket through which the members converge. So it belongs to this fleet, is checked when a task needs it, and has unknown users. */
+  /**
+   * Whether the arbiter is the bucket through which the members replicate. That bucket is known to belong to this
+   * fleet, is checked only when a task needs it, and may be used by unknown nodes.
+   */
   readonly isFleetBucket: boolean
-  /** How long a claim can be used without a sign of life of its owner. */
+  /** How long a lock stays valid without a heartbeat from its holder. */
   readonly sessionMs: number
   readonly steadyMs: () => number
   readonly unique: () => string
-  /** The arbiters that the spaces of this node remember. */
+  /** Returns the arbiter ids that this node's spaces have recorded. */
   readonly known: () => readonly ArbiterId[]
   readonly isMember: (node: string) => boolean
 }
 
 const fleetKey = 'fleet'
-const isAnother = 'is not the one that this fleet uses'
-const lostData = 'has no data of this fleet. It is another one than before, or has lost its data'
-const isOlder = 'may have lost its last writes: it was restored, or a standby has taken over'
-/** Far more often than a task changes its owner. A guess. */
-const mostOwners = 1_000
-/** How soon a check is repeated that has failed. A guess: people who correct something look at once whether it helped. */
-const checkAgainMs = 2_000
+const wrongArbiterReason = 'is not the one that this fleet uses'
+const lostDataReason = 'has no data of this fleet. It is another one than before, or has lost its data'
+const rolledBackReason = 'may have lost its last writes: it was restored, or a standby has taken over'
+/** An upper bound on how often a task's lock changes hands. Untuned. */
+const maxLockHandovers = 1_000
+/** Retry interval after a failed check. Untuned: an operator who fixes the cause expects to see the result promptly. */
+const checkRetryMs = 2_000
 
 export class FleetArbiter {
-  /** Why exclusive work is closed here. */
+  /** The reason why exclusive work is disabled on this node. */
   refusal: SkeinError | undefined
-  /** The last request got no answer. */
+  /** Whether the last request got no response. */
   isAway = false
   readonly #host: FleetArbiterHost
   #fleet: FleetObject | undefined
-  #opening: Opening | undefined
-  /** This node has announced this id, and another node was faster to write its own. Members may remember either. */
+  #recovery: Recovery | undefined
+  /**
+   * An id that this node announced before another node won the race to write its own. Members may have recorded either.
+   */
   #overtaken: string | undefined
-  /** When the last request for the id was sent, and the last one that found the right one. */
-  #askedMs = -Infinity
-  #seenMs = -Infinity
+  /** When the last check was sent, and when the last successful one was sent. */
+  #checkedMs = -Infinity
+  #verifiedMs = -Infinity
 
   constructor(host: FleetArbiterHost) {
     this.#host = host
   }
 
-  /** Undefined while exclusive work is closed. */
+  /** The arbiter's id, or undefined while exclusive work is disabled. */
   get id(): string | undefined {
     return this.#fleet?.id
   }
 
-  /** The lowest number of a claim, less one. */
+  /** One less than the lowest valid lock number. */
   get from(): number {
     return this.#fleet?.from ?? 0
   }
 
-  /** A space with exclusive work remembers these arbiters. `note` is called if it remembers none. */
-  look(known: readonly ArbiterId[], note: (arbiter: ArbiterId) => void): void {
-    if (this.#fleet !== undefined && known.length === 0) note(this.#fleet)
-    if (this.#fleet !== undefined && known.some(({ id }) => id !== this.id)) this.#close(isAnother)
+  /**
+   * Compares the arbiter with the ids that a space with exclusive tasks has recorded. Calls `note` if the space has
+   * recorded none.
+   */
+  look(recorded: readonly ArbiterId[], note: (arbiter: ArbiterId) => void): void {
+    if (this.#fleet !== undefined && recorded.length === 0) note(this.#fleet)
+    if (this.#fleet !== undefined && recorded.some(({ id }) => id !== this.id)) this.#disable(wrongArbiterReason)
   }
 
-  /** Nothing is done under the claims of this node until another check has passed. */
-  #close(why: string): void {
+  /** Disables exclusive work. This node does not act under its locks until a later check passes. */
+  #disable(reason: string): void {
     const { name } = this.#host
     this.#fleet = undefined
-    const what = `${name} ${why}. If it is the right one, run \`skein arbiter accept\``
-    this.refusal = new SkeinError('arbiter_differs', what, { arbiter: name })
+    const message = `${name} ${reason}. If it is the right one, run \`skein arbiter accept\``
+    this.refusal = new SkeinError('arbiter_differs', message, { arbiter: name })
   }
 
-  /** The arbiter has an older state than a write of this node. `tick` tells the others. */
+  /** Reports that the arbiter has lost one of this node's writes. `tick` informs the other members. */
   lost(): void {
-    // A member that has heard of no exclusive work yet cannot ask what was done. It leaves the opening to those that know.
-    if (this.#host.known().length > 0) this.#opening ??= { next: this.#next(), before: this.id }
-    this.#close(isOlder)
+    // A member that has seen no exclusive work yet cannot ask what was done. It leaves the recovery to members that
+    // have.
+    if (this.#host.known().length > 0) this.#recovery ??= { next: this.#next(), before: this.id }
+    this.#disable(rolledBackReason)
   }
 
   /**
-   * A task has this claim on record, and the arbiter does not. A number that no claim has yet is a false record. It concerns only its own task,
-   * and must not close the arbiter for all others again and again.
+   * Reports that a task records a lock number that the arbiter does not have. A number that no lock can have reached
+   * indicates a bad record, which affects only its own task and must not repeatedly disable the arbiter for all others.
    */
-  lacks(claim: number): void {
-    if (claim <= this.from + mostOwners) this.lost()
+  lacks(lockNumber: number): void {
+    if (lockNumber <= this.from + maxLockHandovers) this.lost()
   }
 
   *read(key: string): ArbiterSteps<Stored | undefined> {
-    return (yield* this.#ask({ kind: 'read', key })) as Stored | undefined
+    return (yield* this.#request({ kind: 'read', key })) as Stored | undefined
   }
 
   *write(key: string, value: string, version: string | undefined): ArbiterSteps<string | undefined> {
-    return (yield* this.#ask({ kind: 'write', key, value, version })) as string | undefined
+    return (yield* this.#request({ kind: 'write', key, value, version })) as string | undefined
   }
 
-  *#ask(request: ArbiterRequest): ArbiterSteps<unknown> {
+  *#request(request: ArbiterRequest): ArbiterSteps<unknown> {
     try {
       const reply = yield request
       this.isAway = false
@@ -161,84 +182,89 @@ export class FleetArbiter {
     }
   }
 
-  /** Call it each second, or more often if the session is short. */
+  /**
+   * Checks the arbiter when due, and runs a pending recovery. Call it every second, or more often if sessions are
+   * short.
+   */
   *tick(): Generator<ArbiterRequest | Pause | Announcement, void, unknown> {
     const { sessionMs, isFleetBucket, steadyMs } = this.#host
     if (isFleetBucket && this.id === undefined && this.refusal === undefined && !this.isAway) return
-    const usualMs = this.refusal === undefined ? sessionMs / 4 : checkAgainMs
-    if (steadyMs() - this.#askedMs < usualMs && !this.isAway) return
+    const intervalMs = this.refusal === undefined ? sessionMs / 4 : checkRetryMs
+    if (steadyMs() - this.#checkedMs < intervalMs && !this.isAway) return
     yield* this.check()
-    if (this.#opening !== undefined) yield* this.#open(this.#opening, false)
+    if (this.#recovery !== undefined) yield* this.#recover(this.#recovery, false)
   }
 
   *check(): ArbiterSteps<void> {
     const { node, known, steadyMs } = this.#host
-    const sentMs = (this.#askedMs = steadyMs())
-    let found = yield* this.read(fleetKey)
-    if (found === undefined && this.id === undefined && known().length === 0) {
+    const sentMs = (this.#checkedMs = steadyMs())
+    let stored = yield* this.read(fleetKey)
+    if (stored === undefined && this.id === undefined && known().length === 0) {
       yield* this.write(fleetKey, JSON.stringify({ ...this.#next(), from: 0 }), undefined)
-      found = yield* this.read(fleetKey)
+      stored = yield* this.read(fleetKey)
     }
-    const fleet = found && fleetIn(found.value)
-    // A later check had its answer earlier.
-    if (sentMs < this.#seenMs) return
-    if (found === undefined || fleet === undefined) return this.#close(lostData)
-    if (this.#isReplaced(fleet, this.#opening?.before)) this.#opening = undefined
-    if (this.#opening !== undefined) return
-    // This node has restarted before it opened it again.
-    if (fleet.id === '' && fleet.by === node) this.#opening = { next: this.#next(), before: '' }
-    if (fleet.id === '') return this.#close(`was closed by node ${fleet.by}, which has not opened it again`)
+    const fleet = stored && parseFleetObject(stored.value)
+    // A later check has already completed.
+    if (sentMs < this.#verifiedMs) return
+    if (stored === undefined || fleet === undefined) return this.#disable(lostDataReason)
+    if (this.#isReplaced(fleet, this.#recovery?.before)) this.#recovery = undefined
+    if (this.#recovery !== undefined) return
+    // This node restarted in the middle of its own recovery.
+    if (fleet.id === '' && fleet.by === node) this.#recovery = { next: this.#next(), before: '' }
+    if (fleet.id === '') return this.#disable(`was closed by node ${fleet.by}, which has not opened it again`)
     if (known().some(({ id }) => id !== fleet.id)) {
-      if (known().some(({ id }) => id === this.#overtaken)) this.#opening = { next: this.#next(), before: fleet.id }
-      return this.#close(isAnother)
+      if (known().some(({ id }) => id === this.#overtaken)) this.#recovery = { next: this.#next(), before: fleet.id }
+      return this.#disable(wrongArbiterReason)
     }
     if (!this.#isOurs(fleet)) {
-      const why = `was first used by node ${fleet.by}, which this node does not know`
-      return this.#close(`${why}. Either it belongs to another fleet, or the two have not met yet`)
+      const reason = `was first used by node ${fleet.by}, which this node does not know`
+      return this.#disable(`${reason}. Either it belongs to another fleet, or the two have not met yet`)
     }
-    const { server = fleet.server } = found
+    const { server = fleet.server } = stored
     this.#fleet = fleet
     if (fleet.server !== undefined && fleet.server !== server) return this.lost()
     this.refusal = undefined
-    this.#seenMs = sentMs
-    // It was written by a node that did not know the server.
-    if (fleet.server !== server) yield* this.write(fleetKey, JSON.stringify({ ...fleet, server }), found.version)
+    this.#verifiedMs = sentMs
+    // The object was written by a node that did not know the server's identity.
+    if (fleet.server !== server) yield* this.write(fleetKey, JSON.stringify({ ...fleet, server }), stored.version)
   }
 
   #isOurs({ id, by }: FleetObject): boolean {
     const { node, isFleetBucket, isMember, known } = this.#host
-    return isFleetBucket || id === this.id || by === node || isMember(by) || known().some((one) => one.id === id)
+    return (
+      isFleetBucket || id === this.id || by === node || isMember(by) || known().some((arbiter) => arbiter.id === id)
+    )
   }
 
-  /** Another node has noticed it too, and was faster. */
+  /** Reports whether another node has started a recovery first. */
   #isReplaced({ by, id }: FleetObject, before: string | undefined): boolean {
     return by !== this.#host.node && id !== before
   }
 
   #next(): FleetObject {
     const { unique, node, known } = this.#host
-    return { id: unique(), by: node, from: mostOwners + Math.max(0, ...known().map(({ from }) => from)) }
+    return { id: unique(), by: node, from: maxLockHandovers + Math.max(0, ...known().map(({ from }) => from)) }
   }
 
-  /** This storage is the arbiter from now on: a new one, a restored one, or one that has lost its data. */
+  /** Accepts this storage as the arbiter from now on, whether it is new, restored, or has lost its data. */
   *accept(isForced: boolean): Generator<ArbiterRequest | Pause | Announcement, void, unknown> {
-    this.#opening = { next: this.#opening?.next ?? this.#next(), before: undefined }
-    yield* this.#open(this.#opening, isForced)
+    this.#recovery = { next: this.#recovery?.next ?? this.#next(), before: undefined }
+    yield* this.#recover(this.#recovery, isForced)
   }
 
-  *#open(
-    { next, before }: Opening,
+  *#recover(
+    { next, before }: Recovery,
     isForced: boolean,
   ): Generator<ArbiterRequest | Pause | Announcement, void, unknown> {
     const { id, by, from } = next
     const closed = JSON.stringify({ id: '', by, from, next: id })
-    const found = yield* this.read(fleetKey)
-    const fleet = found && fleetIn(found.value)
+    const stored = yield* this.read(fleetKey)
+    const fleet = stored && parseFleetObject(stored.value)
     if (before !== undefined && fleet !== undefined && this.#isReplaced(fleet, before)) return
-    let version = found?.version
-    if (found?.value !== closed) version = yield* this.write(fleetKey, closed, version)
+    let version = stored?.version
+    if (stored?.value !== closed) version = yield* this.write(fleetKey, closed, version)
     if (version !== undefined) {
-      this.#close('is closed until all members know that it is the arbiter')
+      this.#disable('is closed until all members know that it is the arbiter')
       let isCertain: unknown
       try {
         isCertain = yield { kind: 'announce', arbiter: { id, from }, isForced }
@@ -246,12 +272,12 @@ export class FleetArbiter {
         if (error instanceof SkeinError) this.refusal = error
         throw error
       }
-      // A member that was not told has lost its claims by then, if it uses this storage.
+      // After a full session, any member that uses this storage but missed the announcement has lost its locks.
       if (isCertain !== true) yield { kind: 'time', ms: this.#host.sessionMs }
       version = yield* this.write(fleetKey, JSON.stringify(next), version)
       if (version === undefined) this.#overtaken = id
     }
-    this.#opening = undefined
+    this.#recovery = undefined
     yield* this.check()
     if (version !== undefined) return
     throw new SkeinError(
@@ -261,9 +287,9 @@ export class FleetArbiter {
   }
 }
 
-function fleetIn(text: string): FleetObject | undefined {
-  const found = fieldsIn(jsonIn(text))
-  const { id, by, from } = found
-  const isWhole = typeof id === 'string' && typeof by === 'string' && Number.isSafeInteger(from)
-  return isWhole ? (found as unknown as FleetObject) : undefined
+function parseFleetObject(text: string): FleetObject | undefined {
+  const fields = asFields(tryParseJson(text))
+  const { id, by, from } = fields
+  const isValid = typeof id === 'string' && typeof by === 'string' && Number.isSafeInteger(from)
+  return isValid ? (fields as unknown as FleetObject) : undefined
 }

@@ -1,43 +1,54 @@
 /**
- * What describes a new task, beside its id. The same schemas check tasks of programs and of clients, read the records of tasks, and describe the API.
+ * Schemas for the definition of a new task, apart from its id. They validate tasks from applications and clients, parse
+ * task records, and document the API.
  */
 import { limits } from '../base/limits.ts'
 import { every } from './every.ts'
-import { count, jsonValue, listOf, object, text, truth, whole, type Schema, type ValueOf } from '../base/schema.ts'
+import {
+  count,
+  jsonValue,
+  listOf,
+  object,
+  string,
+  boolean,
+  integer,
+  type Schema,
+  type ValueOf,
+} from '../base/schema.ts'
 
 export const lowestPriority = 4
-export const longestLeaseMs = 86_400_000
-/** The most failed attempts that a task may ask for before somebody has to decide. */
-export const mostAttempts = 1_000
-/** Far more versions of a program than there are. */
-const highestVersion = 1_000_000
-/** A task can wait for this many others. Each is read whenever the task is looked at. */
-const mostAfter = 100
+export const maxLeaseMs = 86_400_000
+/** Upper limit on the number of failed attempts that a task may allow before it is escalated. */
+export const maxAttempts = 1_000
+/** Far more versions than any application has. */
+const maxVersion = 1_000_000
+/** Maximum number of dependencies of a task. Each is read whenever the task is evaluated. */
+const maxDependencies = 100
 
-const fromOne = (description: string, maximum?: number): Schema<number> => ({
+const positiveCount = (description: string, maximum?: number): Schema<number> => ({
   ...count(description, maximum),
   minimum: 1,
 })
 
 const idForm = { pattern: '^[^/]+/[\\s\\S]', examples: ['review/40'] }
-export const taskId = { ...text, ...idForm, description: 'The name of the task and its key, such as `review/40`.' }
+export const taskId = { ...string, ...idForm, description: 'The name of the task and its key, such as `review/40`.' }
 
-export const leaseMs: Schema<number> = fromOne(
+export const leaseMs: Schema<number> = positiveCount(
   'The attempt is lost after so many milliseconds without a sign of life: 30,000 by default.',
-  longestLeaseMs,
+  maxLeaseMs,
 )
 
-/** The known abilities of the provider decide what follows a lost attempt. */
+/** The provider's capabilities, which determine what happens after a lost attempt. */
 const effect = object(
   {
-    'keyForMs?': fromOne('For so long the provider recognises a repeated call by its idempotency key.'),
+    'keyForMs?': positiveCount('For so long the provider recognises a repeated call by its idempotency key.'),
     'findAfterMs?': count(
       'The provider can be asked for the thing, which shows there after this time at the latest.',
-      longestLeaseMs,
+      maxLeaseMs,
     ),
-    // People click on it, so it leads to a web page and nowhere else.
+    // Operators click this link, so it must be an HTTP or HTTPS URL.
     'link?': {
-      ...text,
+      ...string,
       maxLength: limits.reasonBytes,
       pattern: '^https?://[^{}\\s]+\\{receipt\\}[^{}\\s]*$',
       examples: ['https://shop.example/refunds/{receipt}'],
@@ -50,9 +61,9 @@ export type Effect = ValueOf<typeof effect>
 
 export const spend = object(
   {
-    budget: text,
-    amount: { ...whole, minimum: 1 },
-    'keep?': { ...truth, description: 'The amount does not come back when the thing is undone.' },
+    budget: string,
+    amount: { ...integer, minimum: 1 },
+    'keep?': { ...boolean, description: 'The amount does not come back when the thing is undone.' },
   },
   'Reserved when the task begins, spent when it is done.',
 )
@@ -62,46 +73,46 @@ export const newTask = {
   input: jsonValue,
   'priority?': { ...count('0 comes first; 2 by default.', lowestPriority) },
   'notBefore?': count('Not before this time, in milliseconds since 1970.'),
-  'after?': { ...listOf(taskId), maxItems: mostAfter, description: 'The ids of tasks that must be done first.' },
-  'attempts?': fromOne('After so many failed attempts, somebody has to decide: 5 by default.', mostAttempts),
+  'after?': { ...listOf(taskId), maxItems: maxDependencies, description: 'The ids of tasks that must be done first.' },
+  'attempts?': positiveCount('After so many failed attempts, somebody has to decide: 5 by default.', maxAttempts),
   'leaseMs?': leaseMs,
   'effect?': effect,
   'exclusive?': {
-    ...truth,
+    ...boolean,
     description: 'One node at a time works on it, also while the network is cut. The node needs an arbiter.',
   },
-  'approve?': { ...truth, description: 'Somebody must agree before the first attempt.' },
+  'approve?': { ...boolean, description: 'Somebody must agree before the first attempt.' },
   'ask?': object(
     {
-      question: text,
-      'options?': listOf(text),
-      'owner?': text,
+      question: string,
+      'options?': listOf(string),
+      'owner?': string,
       'effects?': {
-        ...listOf(text),
+        ...listOf(string),
         description: 'What follows from each option.',
       },
     },
     'Nobody works on the task: its result is the answer to this question.',
   ),
   'spend?': spend,
-  'undo?': { ...truth, description: 'The result can be taken back, by the task `NAME:undo`.' },
+  'undo?': { ...boolean, description: 'The result can be taken back, by the task `NAME:undo`.' },
   'every?': every,
-  'version?': fromOne('Programs of a lower version leave the task alone.', highestVersion),
+  'version?': positiveCount('Programs of a lower version leave the task alone.', maxVersion),
 }
 export const taskSchema = object(newTask)
 export interface NewTask extends ValueOf<typeof taskSchema> {}
 
 const { input: _1, 'priority?': _2, 'notBefore?': _3, 'after?': _4, 'every?': _5, ...settings } = newTask
-/** The options of the record of a task. */
+/** The settings stored in a task's record. */
 export const taskSettings = object(settings)
 export interface TaskSettings extends ValueOf<typeof taskSettings> {}
 
-/** The demands of the program that does a task. They outrank the settings of the program that added it. */
-export const demands = object({
+/** Settings that the worker requires. They override those of the caller that added the task. */
+export const workerRequirements = object({
   'effect?': newTask['effect?'],
   'exclusive?': newTask['exclusive?'],
   'approve?': newTask['approve?'],
   'spend?': newTask['spend?'],
   'undo?': newTask['undo?'],
 })
-export type Demands = ValueOf<typeof demands>
+export type WorkerRequirements = ValueOf<typeof workerRequirements>

@@ -1,24 +1,30 @@
-/** How long tasks of a name usually take, as their records tell. So a task that is stuck is found without any setting. */
+/**
+ * Estimates the typical duration of each task name from completed tasks, so that stuck tasks are detected without
+ * configuration.
+ */
 import type { Phase } from './phase.ts'
 import type { Task } from './task.ts'
 
-/** The last tasks of a name. A guess: enough for a median, and soon right after a change of the program. */
-const remembered = 20
-/** A task is late after so many times the usual. A guess: waits for a slow provider vary by less. */
-const factor = 10
-/** Nobody wants to be told sooner. */
-const leastMs = 600_000
-/** While no task of the name is known that was done. */
-const unknownMs = 3_600_000
+/**
+ * The number of recent durations kept per name. Untuned: enough for a median, and quick to adapt when the application
+ * changes.
+ */
+const sampleSize = 20
+/** A task is overdue after this multiple of the median. Untuned: the latency of a slow provider varies by less. */
+const overdueFactor = 10
+/** A task is never reported as overdue sooner than this. */
+const minOverdueMs = 600_000
+/** The threshold while no completed task of the name is known. */
+const defaultOverdueMs = 3_600_000
 
-interface Times {
-  /** Wall time of the last attempt that began. */
+interface DurationSamples {
+  /** Wall-clock time at which the latest attempt began. */
   begunAt: number
   readonly tookMs: number[]
 }
 
-export class Pace {
-  readonly #names = new Map<string, Times>()
+export class DurationEstimate {
+  readonly #names = new Map<string, DurationSamples>()
 
   changed(name: string, { attempts }: Task, phase: Phase): void {
     const last = attempts.at(-1)
@@ -28,18 +34,18 @@ export class Pace {
     times.begunAt = Math.max(times.begunAt, last.at)
     if (phase.kind !== 'done') return
     times.tookMs.push(phase.at - last.at)
-    if (times.tookMs.length > remembered) times.tookMs.shift()
+    if (times.tookMs.length > sampleSize) times.tookMs.shift()
   }
 
-  /** Wall time at which a task of the name was begun last. 0 if none was. */
+  /** Returns the wall-clock time at which a task of this name last began, or 0 if none has. */
   begunAt(name: string): number {
     return this.#names.get(name)?.begunAt ?? 0
   }
 
-  /** After so long it is unusual that nothing happens to a task of the name. */
+  /** Returns how long a task of this name may go without progress before it is overdue. */
   longMs(name: string): number {
     const tookMs = this.#names.get(name)?.tookMs.toSorted((a, b) => a - b) ?? []
-    const usualMs = tookMs[tookMs.length >> 1]
-    return Math.max(leastMs, usualMs === undefined ? unknownMs : factor * usualMs)
+    const medianMs = tookMs[tookMs.length >> 1]
+    return Math.max(minOverdueMs, medianMs === undefined ? defaultOverdueMs : overdueFactor * medianMs)
   }
 }

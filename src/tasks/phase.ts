@@ -1,29 +1,29 @@
-/** What follows for a task from its record: whether it is done, who works on it, and which question it asks. */
+/** Derives a task's state from its record: whether it is done, which attempt holds it, and why it is escalated. */
 import type { Value } from '../base/value.ts'
-import { isUnclear, type Attempt, type Decision, type Ending, type Task } from './task.ts'
+import { hasUnknownOutcome, type Attempt, type Decision, type AttemptEnd, type Task } from './task.ts'
 
-export const reasons = [
-  /** A person must agree before the first attempt. */
+export const escalationReasons = [
+  /** An operator must approve the task before the first attempt. */
   'approve',
   /** The task is itself a question. */
   'ask',
-  /** The effect of an attempt may have happened, and nothing can tell. */
+  /** An attempt's effect may have happened, and there is no way to verify it. */
   'unknown',
   /** An effect happened twice. */
   'twice',
   /** Different inputs were written concurrently. */
   'input',
-  /** All attempts failed or were lost, or another one is of no use. */
+  /** All attempts failed or were lost, or a retry would be pointless. */
   'spent',
 ] as const
-/** Why a task asks. */
-export type Why = (typeof reasons)[number]
+/** The reason why a task is escalated. */
+export type EscalationReason = (typeof escalationReasons)[number]
 
-export interface Question {
-  readonly why: Why
-  /** The possible answers. A receipt may follow `done`. Without options, any text is an answer. */
+export interface Escalation {
+  readonly why: EscalationReason
+  /** The valid decisions. `done` may be followed by a receipt. If the list is empty, any text is accepted. */
   readonly options: readonly string[]
-  /** The question is about the attempts up to this fence. */
+  /** The escalation covers the attempts up to this fence. */
   readonly fence: number
 }
 
@@ -36,80 +36,89 @@ export type Phase =
       readonly receipt: string | undefined
     }
   | { readonly kind: 'dropped'; readonly decision: Decision }
-  | { readonly kind: 'asking'; readonly question: Question }
+  | { readonly kind: 'asking'; readonly question: Escalation }
   | { readonly kind: 'running'; readonly attempt: Attempt }
-  | Open
+  | OpenPhase
 
 /**
- * The next attempt may begin `waitMs` after `last` ended, but not before `notBefore`, before the tasks in `after` are
- * done, or before the task `behind` is over.
+ * A task that awaits its next attempt. The attempt may begin `waitMs` after `last` ended, provided that `notBefore` has
+ * passed, the tasks in `after` are done, and the task `behind` has finished.
  */
-export interface Open {
+export interface OpenPhase {
   readonly kind: 'open'
   readonly last: Attempt | undefined
   readonly waitMs: number
   readonly behind: string | undefined
-  /** The attempts whose effects may have happened. */
+  /** The in-doubt attempts, whose effects may have happened. */
   readonly doubts: readonly Attempt[]
 }
 
-/** The wait after the first failure. It doubles with each further one, up to the second value. */
-const firstWaitMs = 1_000
-const longestWaitMs = 300_000
+/** The backoff after the first failure. It doubles with each further failure, up to `maxBackoffMs`. */
+const initialBackoffMs = 1_000
+const maxBackoffMs = 300_000
 /**
- * A provider may be away for hours, so an effect asks nobody before it has failed for a day, unless its task says after how many attempts. The
- * longer waits keep all attempts of that day in the record. Guesses.
+ * A provider may be down for hours, so an effect is escalated only after failing for a day, unless its task sets an
+ * attempt limit. The longer backoff lets all attempts of that day fit in the record. Untuned.
  */
-const effectPatienceMs = 86_400_000
-const longestEffectWaitMs = 1_800_000
+const effectRetryWindowMs = 86_400_000
+const maxEffectBackoffMs = 1_800_000
 
 const unknownOptions = ['done', 'repeat', 'drop'] as const
 
-/** After these answers the task is not done. It can be retried. */
-const dropping: readonly string[] = ['drop', 'no', 'undo']
+/** Decisions that cancel the task. It can still be retried. */
+const cancellingAnswers: readonly string[] = ['drop', 'no', 'undo']
 
-function isDropping({ answer }: Decision, { settings: { ask } }: Task): boolean {
-  return ask === undefined ? dropping.includes(answer) : answer === 'drop' && ask.options?.includes(answer) !== true
+function isCancellation({ answer }: Decision, { settings: { ask } }: Task): boolean {
+  return ask === undefined
+    ? cancellingAnswers.includes(answer)
+    : answer === 'drop' && ask.options?.includes(answer) !== true
 }
 
-/** Its steps are taken back, so the drop also ends attempts that began on the other side of a cut. */
-function isDroppedWorkflow(task: Task): boolean {
+/**
+ * Reports whether the task is a cancelled workflow. Its steps are compensated, so the cancellation also ends attempts
+ * that began on the other side of a partition.
+ */
+function isCancelledWorkflow(task: Task): boolean {
   const { decision, steps } = task
-  return steps.length > 0 && decision !== undefined && isDropping(decision, task)
+  return steps.length > 0 && decision !== undefined && isCancellation(decision, task)
 }
 
-/** The first phase that applies, in the order of the checks below. */
+/** Derives the phase of a task. The first matching check wins. */
 export function phaseOf(task: Task): Phase {
   const { attempts, decision, inputs, maxAttempts, settings } = task
   const last = attempts.at(-1)
   const fence = last?.fence ?? 0
-  const asking = (why: Why, options: readonly string[]): Phase => ({
+  const escalated = (why: EscalationReason, options: readonly string[]): Phase => ({
     kind: 'asking',
     question: { why, options, fence },
   })
-  const made = madeBy(task)
-  if (settings.effect !== undefined && isTwice(task, made)) {
-    const undos = settings.undo === true ? receiptsOf({ attempts: made }).map((one) => `undo ${one}`) : []
-    return asking('twice', ['keep', ...undos])
+  const successes = successfulAttempts(task)
+  if (settings.effect !== undefined && hasDuplicateEffect(task, successes)) {
+    const undos = settings.undo === true ? receiptsOf({ attempts: successes }).map((receipt) => `undo ${receipt}`) : []
+    return escalated('twice', ['keep', ...undos])
   }
-  // One side of a cut has finished the workflow. The other one has dropped it, and taken its steps back.
-  if (isDroppedWorkflow(task) && made.some(({ isKept }) => !isKept)) return asking('twice', ['keep', 'undo'])
-  // It was done with one of them, and nobody has said that the other one is not wanted.
-  if (inputs.length > 1 && made.some(({ isKept }) => !isKept)) return asking('input', ['keep'])
-  const done = made.at(-1)
+  // One side of a partition finished the workflow, while the other cancelled it and compensated its steps.
+  if (isCancelledWorkflow(task) && successes.some(({ isKept }) => !isKept)) return escalated('twice', ['keep', 'undo'])
+  // The task completed with one of several inputs, and no operator has confirmed that the others are not needed.
+  if (inputs.length > 1 && successes.some(({ isKept }) => !isKept)) return escalated('input', ['keep'])
+  const done = successes.at(-1)
   if (done?.end?.kind === 'done') {
     const { at, result, receipt } = done.end
     return { kind: 'done', by: done.by, at, result, receipt }
   }
-  const decided = decision?.fence ?? 0
-  if (decision !== undefined && isDropping(decision, task) && (decided >= fence || isDroppedWorkflow(task))) {
+  const decidedFence = decision?.fence ?? 0
+  if (
+    decision !== undefined &&
+    isCancellation(decision, task) &&
+    (decidedFence >= fence || isCancelledWorkflow(task))
+  ) {
     // An attempt that began on the other side of a partition may have acted.
-    return doubtsIn(task).length === 0 ? { kind: 'dropped', decision } : asking('unknown', unknownOptions)
+    return inDoubtAttempts(task).length === 0 ? { kind: 'dropped', decision } : escalated('unknown', unknownOptions)
   }
-  // A person has named a thing as done while another node took it back.
-  const isGone = (one: Attempt): boolean => one.isRemoved && receiptIn(one.end) === decision?.receipt
+  // An operator declared the task done with a receipt whose resource another node has concurrently removed.
+  const isGone = (attempt: Attempt): boolean => attempt.isRemoved && receiptOfEnding(attempt.end) === decision?.receipt
   if (decision?.answer === 'done' && decision.receipt !== undefined && attempts.some(isGone))
-    return asking('spent', ['retry', 'drop'])
+    return escalated('spent', ['retry', 'drop'])
   if (
     decision?.answer === 'done' ||
     (settings.ask !== undefined && decision !== undefined && decision.answer !== 'retry')
@@ -117,124 +126,139 @@ export function phaseOf(task: Task): Phase {
     const { by, at, answer, receipt } = decision
     return { kind: 'done', by, at, result: settings.ask === undefined ? null : answer, receipt }
   }
-  if (settings.ask !== undefined) return asking('ask', settings.ask.options ?? [])
-  if (inputs.length > 1) return asking('input', [...inputs.map((_, at) => `${at + 1}`), 'drop'])
-  // Earlier attempts prove no agreement: their program may not have known that one is needed.
-  if (settings.approve === true && decision?.isAgreed !== true) return asking('approve', ['yes', 'no'])
+  if (settings.ask !== undefined) return escalated('ask', settings.ask.options ?? [])
+  if (inputs.length > 1) return escalated('input', [...inputs.map((_, at) => `${at + 1}`), 'drop'])
+  // Earlier attempts do not imply approval: their worker may not have known that it is required.
+  if (settings.approve === true && decision?.isAgreed !== true) return escalated('approve', ['yes', 'no'])
   const holder = holderOf(task)
   if (holder !== undefined) return { kind: 'running', attempt: holder }
-  const failed = attempts.filter((one) => one.fence > decided && hasFailed(one))
-  const isPatient = settings.effect !== undefined && settings.attempts === undefined && failed[0]?.isPatient !== false
-  const isSpent = failed.length >= maxAttempts && (!isPatient || failingMs(failed) >= effectPatienceMs)
-  const doubts = doubtsIn(task)
-  if (doubts.length > 0 && (cannotTell(task, doubts) || isSpent)) {
-    return asking('unknown', unknownOptions)
+  const failed = attempts.filter((attempt) => attempt.fence > decidedFence && hasFailed(attempt))
+  const hasRetryWindow =
+    settings.effect !== undefined && settings.attempts === undefined && failed[0]?.isPatient !== false
+  const isExhausted = failed.length >= maxAttempts && (!hasRetryWindow || failingMs(failed) >= effectRetryWindowMs)
+  const doubts = inDoubtAttempts(task)
+  if (doubts.length > 0 && (isUnverifiable(task, doubts) || isExhausted)) {
+    return escalated('unknown', unknownOptions)
   }
-  // Its worker says that another attempt is of no use.
-  const isHopeless = settings.effect === undefined && attempts.some((one) => one.fence > decided && one.asks)
-  if (isSpent || isHopeless) return asking('spent', ['retry', 'drop'])
+  // The worker reported that a retry would be pointless.
+  const isNonRetryable =
+    settings.effect === undefined && attempts.some((attempt) => attempt.fence > decidedFence && attempt.asks)
+  if (isExhausted || isNonRetryable) return escalated('spent', ['retry', 'drop'])
   const later = last?.end?.kind === 'later' ? last.end : undefined
-  // A decision to retry ends the wait, but not the time that a provider needs to show what it did.
-  const mustWait = fence > decided || later?.hasLooked === true
+  // A decision to retry skips the backoff, but not the provider's visibility delay.
+  const mustWait = fence > decidedFence || later?.hasLooked === true
   const waitMs =
-    last !== undefined && mustWait ? waitAfter(last, failed.length, isPatient ? longestEffectWaitMs : longestWaitMs) : 0
+    last !== undefined && mustWait
+      ? backoffAfter(last, failed.length, hasRetryWindow ? maxEffectBackoffMs : maxBackoffMs)
+      : 0
   const behind = later?.behind
   return { kind: 'open', last, waitMs, behind, doubts }
 }
 
-/** The attempts that ended well and were not undone. */
-export function madeBy({ attempts }: Task): readonly Attempt[] {
+/** Returns the attempts that succeeded and were not undone. */
+export function successfulAttempts({ attempts }: Task): readonly Attempt[] {
   return attempts.filter(({ end, isUndone }) => end?.kind === 'done' && !isUndone)
 }
 
 /**
- * The name of the thing that an attempt at an effect made: its receipt. Without receipts, attempts with the same idempotency key made one
- * thing, and others made one each.
+ * Identifies the resource that an attempt at an effect created, normally by its receipt. Without receipts, attempts
+ * that share an idempotency key created one resource, and other attempts created one each.
  */
-export function thingOf({ settings }: Task, { id, end, round }: Attempt): string {
-  return receiptIn(end) ?? (settings.effect?.keyForMs !== undefined ? `round ${round}` : id)
+export function resourceIdOf({ settings }: Task, { id, end, round }: Attempt): string {
+  return receiptOfEnding(end) ?? (settings.effect?.keyForMs !== undefined ? `round ${round}` : id)
 }
 
-/** The names of the things that were made and not undone. */
-export function thingsOf(task: Task): readonly string[] {
+/** Returns the ids of the resources that were created and not undone. */
+export function createdResources(task: Task): readonly string[] {
   const { decision } = task
-  const names = madeBy(task).map((one) => thingOf(task, one))
-  const told = decision?.answer === 'done' ? (decision.receipt ?? []) : []
-  return [...new Set(names.concat(told))]
+  const names = successfulAttempts(task).map((attempt) => resourceIdOf(task, attempt))
+  const declared = decision?.answer === 'done' ? (decision.receipt ?? []) : []
+  return [...new Set(names.concat(declared))]
 }
 
-/** Whether the effect happened more than once, or may have, and nobody has accepted that. */
-function isTwice(task: Task, made: readonly Attempt[]): boolean {
-  if (made.some(({ isKept }) => !isKept) && thingsOf(task).length > 1) return true
-  if (made.length > 0) return isMaybeTwice(task, made)
-  // A person told of one thing, and did not know of an attempt that may have made another. Under one key it is the same.
-  const isTold = task.decision?.answer === 'done' && task.settings.effect?.keyForMs === undefined
-  return isTold && doubtsIn(task).length > 0
+/** Reports whether the effect happened more than once, or may have, and no operator has accepted that. */
+function hasDuplicateEffect(task: Task, successes: readonly Attempt[]): boolean {
+  if (successes.some(({ isKept }) => !isKept) && createdResources(task).length > 1) return true
+  if (successes.length > 0) return mayHaveDuplicateEffect(task, successes)
+  // An operator declared one resource without knowing of an attempt that may have created another. With an idempotency
+  // key they are the same resource.
+  const isDeclaredDone = task.decision?.answer === 'done' && task.settings.effect?.keyForMs === undefined
+  return isDeclaredDone && inDoubtAttempts(task).length > 0
 }
 
-/** A wall clock may be wrong by so much. */
+/** Maximum assumed error of a wall clock. */
 const clockErrorMs = 3_600_000
 
-/** For so long after the first call, the provider certainly recognises its idempotency key. */
-export function keyLastsMs({ settings }: Task): number {
+/** Returns how long after the first call the provider is certain to recognise the idempotency key. */
+export function safeIdempotencyWindowMs({ settings }: Task): number {
   const keyForMs = settings.effect?.keyForMs ?? 0
   return keyForMs - Math.min(clockErrorMs, keyForMs / 2)
 }
 
 /**
- * Whether two attempts may both have acted because neither knew of the other, while one of them cannot say what it made. A later look does
- * not settle that: it finds one thing, and not all that there are. An attempt that knew of others looked for their things before it called.
+ * Reports whether two attempts may both have acted because neither knew of the other, and the outcome of one of them is
+ * unknown. A later lookup does not resolve this, because it finds one resource rather than all of them. An attempt that
+ * knew of others looked up their resources before making its own call.
  */
-function isMaybeTwice(task: Task, made: readonly Attempt[]): boolean {
+function mayHaveDuplicateEffect(task: Task, successes: readonly Attempt[]): boolean {
   const { attempts, decision } = task
-  const unclear = attempts.filter((one) => isUnclear(one) && decision?.settles.includes(one.id) !== true)
+  const unclear = attempts.filter(
+    (attempt) => hasUnknownOutcome(attempt) && decision?.settles.includes(attempt.id) !== true,
+  )
   if (unclear.length === 0) return false
-  const known = new Map<string, ReadonlySet<string>>()
-  const innocent = new Set<string>()
-  for (const one of attempts) {
-    const { id, doubts } = one
-    const before = new Set(doubts.flatMap((one) => [one, ...(known.get(one) ?? [])]))
-    known.set(id, before)
-    if (hasLooked(task, one)) for (const earlier of before) innocent.add(earlier)
+  const predecessors = new Map<string, ReadonlySet<string>>()
+  const cleared = new Set<string>()
+  for (const attempt of attempts) {
+    const { id, doubts } = attempt
+    const before = new Set(doubts.flatMap((doubtId) => [doubtId, ...(predecessors.get(doubtId) ?? [])]))
+    predecessors.set(id, before)
+    if (hasVerifiedAbsence(task, attempt)) for (const earlier of before) cleared.add(earlier)
   }
-  const isApart = (one: Attempt, other: Attempt): boolean =>
-    one !== other &&
-    // Under one key the provider makes one thing, unless it forgot the key between the two calls.
-    (one.round !== other.round || Math.abs(one.at - other.at) >= keyLastsMs(task)) &&
-    known.get(one.id)?.has(other.id) !== true &&
-    known.get(other.id)?.has(one.id) !== true
-  const suspects = unclear.filter(({ id }) => !innocent.has(id))
-  return suspects.some((one) =>
-    [...suspects, ...made].some((other) => isApart(one, other) && !(one.isKept && other.isKept)),
+  const areIndependent = (a: Attempt, b: Attempt): boolean =>
+    a !== b &&
+    // With the same key the provider creates one resource, unless the key expired between the two calls.
+    (a.round !== b.round || Math.abs(a.at - b.at) >= safeIdempotencyWindowMs(task)) &&
+    predecessors.get(a.id)?.has(b.id) !== true &&
+    predecessors.get(b.id)?.has(a.id) !== true
+  const suspects = unclear.filter(({ id }) => !cleared.has(id))
+  return suspects.some((suspect) =>
+    [...suspects, ...successes].some((other) => areIndependent(suspect, other) && !(suspect.isKept && other.isKept)),
   )
 }
 
 /**
- * Whether an attempt that was refused knew that nothing had happened before: it had asked the provider. Where the key protects, it had not, and
- * the refusal is about its own call only.
+ * Reports whether a rejected attempt proves that earlier attempts had no effect, because it queried the provider first.
+ * An attempt that relies on the idempotency key makes no such query, so its rejection covers only its own call.
  */
-export function hasLooked(task: Task, { end, round, fence }: Attempt): boolean {
-  const isKeyed = task.settings.effect?.keyForMs !== undefined && !isRefusedForGood(task, round, fence)
+export function hasVerifiedAbsence(task: Task, { end, round, fence }: Attempt): boolean {
+  const isKeyed = task.settings.effect?.keyForMs !== undefined && !isPermanentlyRejected(task, round, fence)
   return end?.kind === 'failed' && !isKeyed
 }
 
-/** Whether a call under the key of this round was refused for good, before the attempt with that fence. Then only a look tells what earlier calls did. */
-export function isRefusedForGood({ attempts }: Task, round: number, before: number = Infinity): boolean {
+/**
+ * Reports whether a call with this round's key was permanently rejected before the attempt with fence `before`. Only a
+ * lookup can then tell what earlier calls did.
+ */
+export function isPermanentlyRejected({ attempts }: Task, round: number, before: number = Infinity): boolean {
   return attempts.some(
-    (one) => one.round === round && one.fence < before && one.end?.kind === 'failed' && one.end.isForGood === true,
+    (attempt) =>
+      attempt.round === round &&
+      attempt.fence < before &&
+      attempt.end?.kind === 'failed' &&
+      attempt.end.isForGood === true,
   )
 }
 
-/** The names of the things that attempts have made, also of those that were taken back. */
+/** Returns the receipts of all attempts, including those that were undone. */
 export function receiptsOf({ attempts }: Pick<Task, 'attempts'>): readonly string[] {
-  return [...new Set(attempts.flatMap(({ end }) => receiptIn(end) ?? []))]
+  return [...new Set(attempts.flatMap(({ end }) => receiptOfEnding(end) ?? []))]
 }
 
-export function receiptIn(end: Ending | undefined): string | undefined {
+export function receiptOfEnding(end: AttemptEnd | undefined): string | undefined {
   return end?.kind === 'done' ? end.receipt : undefined
 }
 
-/** From the beginning of the first failure to the end of the last one. */
+/** Returns the time from the start of the first failed attempt to the end of the last. */
 function failingMs(failed: readonly Attempt[]): number {
   const last = failed.at(-1)
   return (last?.end?.at ?? last?.at ?? 0) - (failed[0]?.at ?? 0)
@@ -245,45 +269,54 @@ function hasFailed({ end, isLost }: Attempt): boolean {
 }
 
 /**
- * The attempts whose effects may have happened. An answer settles them, and so does a later attempt that knew of them: it asked the provider
- * first. An attempt that began on the other side of a partition did not.
+ * Returns the in-doubt attempts, whose effects may have happened. A decision resolves them, and so does a later attempt
+ * that knew of them, because it queried the provider first. An attempt that began on the other side of a partition did
+ * not know of them.
  */
-export function doubtsIn(task: Task): readonly Attempt[] {
+export function inDoubtAttempts(task: Task): readonly Attempt[] {
   const { attempts, decision, settings } = task
   if (settings.effect === undefined) return []
-  const unclear = attempts.filter((one) => isUnclear(one) && !one.isKept && decision?.settles.includes(one.id) !== true)
+  const unclear = attempts.filter(
+    (attempt) => hasUnknownOutcome(attempt) && !attempt.isKept && decision?.settles.includes(attempt.id) !== true,
+  )
   if (unclear.length === 0) return unclear
-  const isSettling = (one: Attempt): boolean =>
-    one.end?.kind !== 'later' && (one.end?.kind !== 'failed' || hasLooked(task, one))
-  const known = new Set(attempts.filter(isSettling).flatMap(({ doubts }) => doubts))
-  return unclear.filter(({ id }) => !known.has(id))
+  const isResolving = (attempt: Attempt): boolean =>
+    attempt.end?.kind !== 'later' && (attempt.end?.kind !== 'failed' || hasVerifiedAbsence(task, attempt))
+  const resolved = new Set(attempts.filter(isResolving).flatMap(({ doubts }) => doubts))
+  return unclear.filter(({ id }) => !resolved.has(id))
 }
 
-function cannotTell({ settings: { effect } }: Task, doubts: readonly Attempt[]): boolean {
+function isUnverifiable({ settings: { effect } }: Task, doubts: readonly Attempt[]): boolean {
   return doubts.some(({ asks }) => asks) || (effect?.keyForMs === undefined && effect?.findAfterMs === undefined)
 }
 
-/** The attempt that may write on behalf of the task. */
+/** Returns the attempt that may write on behalf of the task. */
 export function holderOf(task: Task): Attempt | undefined {
-  // An earlier attempt may have ended well after all.
-  return madeBy(task).length > 0 ? undefined : unfinishedIn(task)
+  // An earlier attempt may have succeeded after all.
+  return successfulAttempts(task).length > 0 ? undefined : unfinishedAttempt(task)
 }
 
-/** The last attempt that neither ended nor was lost. Of an effect, each has to: it may have acted beside the one that holds the task. */
-export function unfinishedIn(task: Task): Attempt | undefined {
+/**
+ * Returns the last attempt that has neither ended nor been lost. For an effect, earlier attempts count too, because
+ * each may have acted alongside the one that holds the task.
+ */
+export function unfinishedAttempt(task: Task): Attempt | undefined {
   const { attempts, decision, settings } = task
   const isOpen = ({ end, isLost }: Attempt): boolean => end === undefined && !isLost
   if (settings.effect === undefined) {
-    if (isDroppedWorkflow(task)) return undefined
-    return attempts.slice(-1).find((one) => isOpen(one) && one.fence > (decision?.fence ?? 0))
+    if (isCancelledWorkflow(task)) return undefined
+    return attempts.slice(-1).find((attempt) => isOpen(attempt) && attempt.fence > (decision?.fence ?? 0))
   }
-  return attempts.findLast((one) => isOpen(one) && decision?.settles.includes(one.id) !== true)
+  return attempts.findLast((attempt) => isOpen(attempt) && decision?.settles.includes(attempt.id) !== true)
 }
 
-/** Up to a third of the wait varies by attempt, so that tasks that failed together are not retried together. */
-function waitAfter({ id, end }: Attempt, failures: number, mostMs: number): number {
+/**
+ * Computes the backoff after an attempt. A jitter of up to a third, derived from the attempt id, keeps tasks that
+ * failed together from being retried together.
+ */
+function backoffAfter({ id, end }: Attempt, failures: number, maxMs: number): number {
   if (end?.kind === 'later') return end.waitMs
-  const waitMs = Math.min(firstWaitMs * 2 ** (failures - 1), mostMs)
+  const waitMs = Math.min(initialBackoffMs * 2 ** (failures - 1), maxMs)
   let mixed = 0
   for (const unit of id) mixed = (31 * mixed + unit.charCodeAt(0)) % 1_000
   return Math.round(waitMs * (1 - mixed / 3_000))

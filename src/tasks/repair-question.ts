@@ -1,4 +1,7 @@
-/** The question that a reconciler asks before a repair. The console and the command line show the same text. */
+/**
+ * Formats the approval prompt that a reconciler raises before a repair. The console and the command line show the same
+ * text.
+ */
 import { countText } from '../base/readable.ts'
 
 const verbs: Readonly<Record<string, string>> = {
@@ -9,8 +12,8 @@ const verbs: Readonly<Record<string, string>> = {
   quarantine: 'Stop and keep',
 }
 
-/** The part of an agent that each system keeps. All other systems run its program. */
-const parts: Readonly<Record<string, string>> = {
+/** The child resource of an agent that each system manages. All other systems run the agent's process. */
+const childResources: Readonly<Record<string, string>> = {
   stripe: 'the subscription',
   telegram: 'the webhook',
   discord: 'the webhook',
@@ -21,13 +24,13 @@ const runtimes: readonly unknown[] = ['processes', 'docker', 'pm2', 'systemd', '
 interface RepairQuestion {
   readonly title: string
   readonly detail: string
-  /** Questions with the same value can be answered together. */
+  /** Grouping key: prompts with the same value can be decided together. */
   readonly alike: string
-  /** The answer that loses nothing. */
+  /** The answer that destroys nothing. */
   readonly harmless?: 'yes' | 'no'
 }
 
-/** `input`: of the task that waits. Undefined if it makes no repair. */
+/** Builds the prompt from the input of the waiting task. Returns undefined if the task is not a repair. */
 export function repairQuestion(input: unknown): RepairQuestion | undefined {
   const { id, difference, repeats } = (input ?? {}) as Readonly<Record<string, unknown>>
   const { would, why, system } = (difference ?? {}) as Readonly<Record<string, unknown>>
@@ -39,11 +42,11 @@ export function repairQuestion(input: unknown): RepairQuestion | undefined {
     const detail = times > 0 ? `it has ended ${countText(times + 1, 'time')} within a day` : 'it does not run'
     return { title: times > 0 ? `Start ${id} again?` : `Start ${id}?`, detail, alike, harmless: 'yes' }
   }
-  const part = typeof system === 'string' ? parts[system] : undefined
-  const what = part === undefined ? id : `${part} of ${id} in ${String(system)}`
+  const childResource = typeof system === 'string' ? childResources[system] : undefined
+  const subject = childResource === undefined ? id : `${childResource} of ${id} in ${String(system)}`
   const before = times > 0 ? `, although it was repaired ${countText(times, 'time')} within a day` : ''
   return {
-    title: `${verb} ${what}${times > 0 ? ' once more' : ''}?`,
+    title: `${verb} ${subject}${times > 0 ? ' once more' : ''}?`,
     detail: `${why}${before}`,
     alike,
     ...(would === 'remove' && { harmless: 'no' }),

@@ -1,35 +1,35 @@
 /**
- * Decides when a node does something that several nodes know is to be done. The first node by rendezvous does it at once. Each of the
- * others waits a grace period for every node before it, and then does what is still left.
+ * Schedules work that several nodes know about, by rendezvous hashing with staggered fallback. The first-ranked node
+ * acts at once. Every other node waits one grace period for each node ranked before it, and then does whatever is left.
  *
- * While results of other nodes keep arriving, a node waits longer, since the result that it waits for may be on its way. Otherwise
- * all nodes would do everything whenever there is much to do. The extra wait is limited.
+ * A node extends its wait, up to a limit, while results from other nodes keep arriving, since the one it is waiting for
+ * may be on its way. Otherwise every node would repeat all the work whenever there is a backlog.
  */
 
 import { checksum32 } from '../base/hash.ts'
 
-/** How long a node waits for each node before it. A guess: some round trips. */
+/** The wait per higher-ranked node. Untuned: a few round trips. */
 export const graceMs = 2_000
-/** No node waits for more graces than this. */
-const mostGraces = 8
-/** Further graces while results keep arriving. A guess: a hundred thousand results arrive in that time. */
+/** Maximum number of grace periods that a node waits because of its rank. */
+const maxGraces = 8
+/** Additional grace periods while results keep arriving. Untuned: enough time for 100,000 results. */
 const extraGraces = 15
 
-interface Waiting {
+interface PendingJob {
   readonly id: string
   readonly sinceMs: number
 }
 
-export class Rotation {
-  /** By the number of graces to wait. Each queue is in the order in which its turns come. */
-  readonly #queues: (Waiting[] | undefined)[] = []
-  /** How many at the front of each queue are done. */
+export class RendezvousQueue {
+  /** One queue per rank, each ordered by due time. */
+  readonly #queues: (PendingJob[] | undefined)[] = []
+  /** The number of processed items at the front of each queue. */
   readonly #done: number[] = []
   #resultMs = -Infinity
 
-  /** `place`: how many nodes come before this one. */
-  add(id: string, place: number, nowMs: number): void {
-    const at = Math.min(place, mostGraces)
+  /** Enqueues a job. `position` is the number of nodes ranked before this one. */
+  add(id: string, position: number, nowMs: number): void {
+    const at = Math.min(position, maxGraces)
     const queue = (this.#queues[at] ??= [])
     this.#done[at] ??= 0
     queue.push({ id, sinceMs: nowMs })
@@ -39,56 +39,62 @@ export class Rotation {
     this.#resultMs = nowMs
   }
 
-  /** Passes on each id whose turn has come, those of this node first, until `take` returns false. That one keeps its turn. */
+  /**
+   * Calls `take` for each job that is due, starting with those for which this node ranks first. Stops when `take`
+   * returns false; that job stays queued.
+   */
   due(nowMs: number, take: (id: string) => boolean): void {
-    for (const [place, queue] of this.#queues.entries()) {
+    for (const [position, queue] of this.#queues.entries()) {
       if (queue === undefined) continue
-      let at = this.#done[place] ?? 0
-      let isWanted = true
+      let at = this.#done[position] ?? 0
+      let isAccepted = true
       for (; at < queue.length; at++) {
-        const waiting = queue[at] as Waiting
-        if (this.#turnMs(waiting, place) > nowMs) break
-        isWanted = take(waiting.id)
-        if (!isWanted) break
+        const job = queue[at] as PendingJob
+        if (this.#dueMs(job, position) > nowMs) break
+        isAccepted = take(job.id)
+        if (!isAccepted) break
       }
       if (at > queue.length / 2) {
         queue.splice(0, at)
         at = 0
       }
-      this.#done[place] = at
-      if (!isWanted) return
+      this.#done[position] = at
+      if (!isAccepted) return
     }
   }
 
   get nextMs(): number {
     let next = Infinity
-    for (const [place, queue] of this.#queues.entries()) {
-      const first = queue?.[this.#done[place] ?? 0]
-      if (first !== undefined) next = Math.min(next, this.#turnMs(first, place))
+    for (const [position, queue] of this.#queues.entries()) {
+      const first = queue?.[this.#done[position] ?? 0]
+      if (first !== undefined) next = Math.min(next, this.#dueMs(first, position))
     }
     return next
   }
 
-  #turnMs({ sinceMs }: Waiting, place: number): number {
-    if (place === 0) return sinceMs
-    const waitMs = graceMs * place
+  #dueMs({ sinceMs }: PendingJob, position: number): number {
+    if (position === 0) return sinceMs
+    const waitMs = graceMs * position
     return Math.min(Math.max(sinceMs, this.#resultMs) + waitMs, sinceMs + waitMs + extraGraces * graceMs)
   }
 }
 
-/** How many nodes come before this one, at most `mostGraces`. Each name has an order of its own. */
-export function placeOf(node: string, others: readonly string[], name: string): number {
-  const own = rank(node, name)
+/**
+ * Returns the number of nodes that rank before `node` for this name, capped at `maxGraces`. Each name yields a
+ * different order.
+ */
+export function rendezvousRank(node: string, others: readonly string[], name: string): number {
+  const own = weight(node, name)
   let before = 0
-  for (const other of others) if (rank(other, name) < own) before++
-  return Math.min(before, mostGraces)
+  for (const other of others) if (weight(other, name) < own) before++
+  return Math.min(before, maxGraces)
 }
 
 const encoder = new TextEncoder()
-/** Reused, because `rank` may be called a hundred thousand times within seconds. */
+/** Reused, because `weight` may be called 100,000 times within seconds. */
 const buffer = new Uint8Array(1024)
 
-function rank(node: string, name: string): number {
+function weight(node: string, name: string): number {
   const { written } = encoder.encodeInto(node + name, buffer)
   return checksum32(buffer, 0, written, 0) >>> 0
 }

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import type { Value } from '../base/value.ts'
-import { refuseSecrets } from './secrets.ts'
+import { rejectSecrets } from './secrets.ts'
 
 test('[TA2] an input that is a secret of a known kind is refused, without repeating it; a text about one is not', () => {
   const a = (length: number): string => 'a'.repeat(length)
@@ -16,10 +16,10 @@ test('[TA2] an input that is a secret of a known kind is refused, without repeat
     `skt1_${a(48)}`,
   ]
   for (const secret of secrets) {
-    const refused = catching(() => refuseSecrets({ payment: { key: secret } }))
+    const refused = catching(() => rejectSecrets({ payment: { key: secret } }))
     expect(refused).toMatch(/^input\.payment\.key looks like an? /)
     expect(refused).not.toContain(secret.slice(-16))
-    expect(catching(() => refuseSecrets({ diff: `+ key = ${secret}` }))).toBe('')
+    expect(catching(() => rejectSecrets({ diff: `+ key = ${secret}` }))).toBe('')
   }
   const harmless = [
     'sk_test_1',
@@ -30,10 +30,10 @@ test('[TA2] an input that is a secret of a known kind is refused, without repeat
     5,
     null,
   ]
-  expect(catching(() => refuseSecrets(harmless))).toBe('')
+  expect(catching(() => rejectSecrets(harmless))).toBe('')
   const endless: Value[] = []
   endless.push(endless)
-  expect(catching(() => refuseSecrets(endless))).toBe('')
+  expect(catching(() => rejectSecrets(endless))).toBe('')
 })
 
 function catching(work: () => void): string {

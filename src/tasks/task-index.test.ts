@@ -3,7 +3,7 @@ import type { Fields } from '../base/value.ts'
 import { expect, test } from 'vitest'
 import { prng } from '../base/prng.ts'
 import { TaskIndex } from './task-index.ts'
-import { taskIn, type Task } from './task.ts'
+import { parseTask, type Task } from './task.ts'
 
 const hour = 3_600_000
 const end = { kind: 'done', at: 0, result: null }
@@ -32,7 +32,7 @@ test('counts follow all changes of tasks, and so does the search for stuck ones'
   for (let step = 0; step < 3_000; step++) {
     const key = `task/${random.pick(['a', 'b', 'c'])}/${random.below(30)}`
     const value = random.pick(records)
-    tasks.set(key, value && taskIn({ value, concurrent: [] }))
+    tasks.set(key, value && parseTask({ value, concurrent: [] }))
     if (random.chance(0.1)) index.postpone(key, clocks, 'the disk is full', 0)
     index.changed(key, clocks)
     index.due(clocks)
@@ -54,7 +54,7 @@ test('a name is fresh when one of its tasks can be taken, and only once', () => 
   const index = new TaskIndex({ read: (key) => tasks.get(key), place: () => 0, runsInMs: () => undefined }, 'ann')
   const clocks = { steadyMs: 0, wallMs: 0 }
   const change = (key: string, value: Fields): void => {
-    tasks.set(key, taskIn({ value, concurrent: [] }))
+    tasks.set(key, parseTask({ value, concurrent: [] }))
     index.changed(key, clocks)
   }
   change('task/a/1', { input: [1] })
@@ -65,7 +65,7 @@ test('a name is fresh when one of its tasks can be taken, and only once', () => 
 })
 
 test('a task that others are offered first can be begun here at any moment', () => {
-  const task = taskIn({ value: { input: [1] }, concurrent: [] }) as Task
+  const task = parseTask({ value: { input: [1] }, concurrent: [] }) as Task
   const index = new TaskIndex({ read: () => task, place: () => 1, runsInMs: () => undefined }, 'ann')
   // Times are fractions, and 50 ms later there are fewer digits for them.
   for (let digit = 0; digit < 8; digit++) {
@@ -78,7 +78,7 @@ test('a task that others are offered first can be begun here at any moment', () 
 
 test('a task can be begun at exactly its time', () => {
   const wallMs = Date.parse('2026-03-30T07:00Z')
-  const task = taskIn({ value: { input: [1], notBefore: wallMs }, concurrent: [] }) as Task
+  const task = parseTask({ value: { input: [1], notBefore: wallMs }, concurrent: [] }) as Task
   const index = new TaskIndex({ read: () => task, place: () => 0, runsInMs: () => undefined }, 'ann')
   for (let tenth = 0; tenth < 10; tenth++) {
     const clocks = { steadyMs: 1_000 + tenth / 10, wallMs }
@@ -93,7 +93,7 @@ test('a task that nobody takes is told: after minutes if nobody ever began one o
   const index = new TaskIndex({ read: (key) => tasks.get(key), place: () => 0, runsInMs: () => undefined }, 'ann')
   const wallMs = 10 * hour
   const change = (key: string, value: Fields): void => {
-    tasks.set(key, taskIn({ value, concurrent: [] }))
+    tasks.set(key, parseTask({ value, concurrent: [] }))
     index.changed(key, { steadyMs: 0, wallMs })
   }
   change('task/a/1', { input: [1] })

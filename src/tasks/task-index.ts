@@ -1,54 +1,66 @@
 /**
- * The tasks of one space by what happens to them next, on one node: which can be taken, which wait for their time or for
- * another task, and whose attempt must show a sign of life. It follows changes of the records and writes nothing itself.
+ * A node's in-memory index of the tasks in one space, by what happens to them next: ready to be taken, waiting for a
+ * time or for another task, or running and due for a heartbeat. It follows changes to the records and never writes.
  *
- * Lengths of time are measured by this node's steady clock from the moment at which it saw the record, so clocks need not
- * agree. Only `notBefore` is a wall time.
+ * Durations are measured on this node's monotonic clock from the moment it saw the record, so clocks need not be
+ * synchronized. Only `notBefore` is a wall-clock time.
  */
 import { Agenda } from '../base/agenda.ts'
-import { Pace } from './pace.ts'
-import { phaseOf, unfinishedIn, type Open, type Phase } from './phase.ts'
-import { idOfTask, isOfSystem, keyOfTask, taskName, undoId, taskVersion, type Attempt, type Task } from './task.ts'
-import { kindOf, type Place, type TaskKind } from './view.ts'
+import { DurationEstimate } from './pace.ts'
+import { phaseOf, unfinishedAttempt, type OpenPhase, type Phase } from './phase.ts'
+import { idOfTask, isSystemTaskId, keyOfTask, taskName, undoId, taskVersion, type Attempt, type Task } from './task.ts'
+import { kindOf, type SchedulingState, type TaskKind } from './view.ts'
 import { lowestPriority } from './new-task.ts'
 
 export interface Clocks {
-  /** Never goes back, and goes on while the host sleeps. */
+  /** Monotonic time, which keeps advancing while the host is suspended. */
   readonly steadyMs: number
   readonly wallMs: number
 }
 
 export interface TaskIndexHost {
-  /** The record of the task as it is here now. */
+  /** Returns the current local state of the task. */
   read(key: string): Task | undefined
-  /** How many nodes look after the entry before this one. They are offered the task first; see `tasks/rotation.ts`. */
+  /**
+   * Returns this node's rendezvous rank for the entry. Nodes ranked before it are offered the task first; see
+   * `tasks/rotation.ts`.
+   */
   place(key: string): number
-  /** The time until this node has to add runs of the schedule. Undefined if there is no next one. */
+  /** Returns the time until this node must add runs of the schedule, or undefined if there is no next run. */
   runsInMs(key: string, task: Task): number | undefined
 }
 
-/** A task is offered to one node first, and to each further one this much later. A guess: by then its attempt has arrived. */
-const offerMs = 50
-/** A guess: the owner of an exclusive task has freed it by then, or has begun its next attempt. */
-const placeAfterOwner = 20
-/** The same for declaring an attempt lost. */
-const lossMs = 1_000
-/** One in this many tasks is the one that has waited longest, whatever its priority. */
+/**
+ * The delay per rank before a task is offered to this node. Untuned: long enough for the previous node's attempt to
+ * arrive.
+ */
+const offerStaggerMs = 50
+/**
+ * The rank of every node other than an exclusive task's last holder. Untuned: by then the holder has released the lock
+ * or begun its next attempt.
+ */
+const nonHolderRank = 20
+/** The delay per rank before this node declares an attempt lost. */
+const lossStaggerMs = 1_000
+/** To prevent starvation, one in this many picks takes the longest-waiting task regardless of priority. */
 const fairEvery = 8
-/** Wall clocks may be corrected, so a longer wait for `notBefore` is computed again after this time. */
+/** The wall clock may be corrected, so a longer wait for `notBefore` is recomputed at this interval. */
 const recheckMs = 60_000
-/** How long a task that could not be written is put aside. A guess. */
+/** How long a task is postponed after a failed write. Untuned. */
 const postponedMs = 10_000
 
-/** Tasks that are looked at in one step. A guess: some milliseconds. */
-const atOnce = 500
-/** A name of which no task was ever begun has no program after this time. A guess: programs that start together are there by then. */
-const unknownMs = 120_000
+/** The number of tasks re-evaluated per step. Untuned: a few milliseconds of work. */
+const batchSize = 500
+/**
+ * If no task of a name has ever begun, the name is reported as having no worker after this time. Untuned: processes
+ * that start together are up by then.
+ */
+const noWorkerTimeoutMs = 120_000
 
-type Sign = Pick<Attempt, 'id' | 'beat' | 'leaseMs'>
+type Heartbeat = Pick<Attempt, 'id' | 'beat' | 'leaseMs'>
 
-/** An attempt that showed no sign of life for its whole lease. */
-export interface Loss {
+/** An attempt whose lease expired without a heartbeat. */
+export interface ExpiredLease {
   readonly key: string
   readonly attempt: Pick<Attempt, 'id' | 'beat'>
 }
@@ -57,39 +69,39 @@ interface Row {
   readonly key: string
   readonly name: string
   kind: TaskKind | undefined
-  /** What the record tells. A task that is open can also be taken: then it has a queue. */
+  /** The state according to the record. A `waiting` task that is ready to be taken also has a `queue`. */
   state: 'waiting' | 'running' | 'asking'
-  /** Identifies the attempt, and its last sign of life or its end. Time is measured from when this changed. */
+  /** Identifies the attempt and its last heartbeat or its end. Timeouts run from the last change of this value. */
   sign: string
   seenMs: number
-  /** When a sign of life arrived here. Undefined if none did since this node read the task. */
+  /** When the last heartbeat arrived. Undefined if none has since this node loaded the task. */
   heardMs?: number
-  /** The queue that holds the task while it can be taken. */
+  /** The queue that holds the task while it is ready. */
   queue?: Map<string, number> | undefined
   version: number
-  /** Wall time at which the last attempt began. */
+  /** Wall-clock time at which the last attempt began. */
   begunAt: number
-  /** The reason why it was postponed. */
+  /** The reason why the task was postponed. */
   why?: string | undefined
-  /** The last sign of life of the attempt. */
-  awaited?: Sign | undefined
-  /** When a waiting task can be taken. */
+  /** The last heartbeat of the unfinished attempt. */
+  awaited?: Heartbeat | undefined
+  /** When a waiting task becomes ready. */
   atMs: number
-  /** When the task is looked at again. Infinity if that is not planned. */
+  /** When the task is next re-evaluated, or Infinity if no check is scheduled. */
   lookMs: number
 }
 
 /**
- * By version: queues of the tasks that can be taken, by priority. Each priority has two queues: tasks that are offered to this node first, then
- * the others. A queue begins with the task that has waited longest.
+ * Queues of ready tasks, by version and then by priority. Each priority has two FIFO queues: the tasks for which this
+ * node ranks first, then the rest.
  */
 type Queues = Map<number, readonly Map<string, number>[]>
 
-/** The versions of a program's tasks, by name. Tasks that began under a higher one are left alone. */
+/** A worker's version of each task name. The worker skips tasks that began under a higher version. */
 export type Versions = Readonly<Record<string, number>>
 
-/** Tasks that can be taken, and that nobody has taken for long. */
-export interface Untaken {
+/** Ready tasks of one name that no worker has taken for a long time. */
+export interface UntakenTasks {
   readonly name: string
   readonly count: number
   readonly idleMs: number
@@ -105,23 +117,23 @@ export class TaskIndex {
   readonly #rows = new Map<string, Row>()
   /** By task name. */
   readonly #ready = new Map<string, Queues>()
-  /** The keys of those that are offered to other nodes first, and to this one soon. */
+  /** Keys of the tasks that are currently offered to higher-ranked nodes, and will soon be offered to this one. */
   readonly #offered = new Set<string>()
-  /** Names of which a task could be taken since they were last asked for. */
+  /** Names for which a task has become ready since the last call of `fresh`. */
   readonly #fresh = new Set<string>()
-  /** Tasks that wait for another one, by its key. */
+  /** For each task key, the tasks that are waiting for it. */
   readonly #dependents = new Map<string, Set<string>>()
   readonly #agenda = new Agenda()
-  readonly #pace = new Pace()
-  /** Waiting tasks that are due to be looked at again. */
-  #again: string[] = []
-  #losses: Loss[] = []
+  readonly #durations = new DurationEstimate()
+  /** Waiting tasks that are due for re-evaluation. */
+  #recheck: string[] = []
+  #losses: ExpiredLease[] = []
   /** Keys of schedules whose runs are due. */
   readonly runs: string[] = []
-  /** The steady time of the last call of `due`. */
+  /** The monotonic time of the last call of `due`. */
   #nowMs = 0
-  #taken = 0
-  /** The names of tasks that asked for steps. */
+  #pickCount = 0
+  /** The names of tasks that have requested steps. */
   readonly workflows: Set<string> = new Set()
 
   constructor(host: TaskIndexHost, node: string) {
@@ -129,15 +141,15 @@ export class TaskIndex {
     this.#node = node
   }
 
-  /** The record was written, here or elsewhere, or was read from the disk. */
+  /** Re-indexes a task whose record was written, locally or remotely, or loaded from disk. */
   changed(key: string, clocks: Clocks, task: Task | undefined = this.#host.read(key)): void {
     const name = taskName(key)
     const before = this.#rows.get(key)
     before?.queue?.delete(key)
     this.#offered.delete(key)
     const phase = task && phaseOf(task)
-    const unfinished = task && unfinishedIn(task)
-    if (task !== undefined && phase !== undefined) this.#pace.changed(name, task, phase)
+    const unfinished = task && unfinishedAttempt(task)
+    if (task !== undefined && phase !== undefined) this.#durations.changed(name, task, phase)
     if (task !== undefined && task.steps.length > 0) this.workflows.add(name)
     const isOver = phase === undefined || phase.kind === 'done' || phase.kind === 'dropped'
     if (isOver) this.#freeDependents(key, clocks)
@@ -145,7 +157,7 @@ export class TaskIndex {
       this.#rows.delete(key)
       return
     }
-    const sign = signOf(phase, unfinished)
+    const sign = progressMarker(phase, unfinished)
     const kind = kindOf(task)
     const state = isOver ? 'running' : phase.kind === 'open' ? 'waiting' : phase.kind
     const { steadyMs } = clocks
@@ -160,57 +172,59 @@ export class TaskIndex {
     row.version = taskVersion(task)
     row.begunAt = task.attempts.at(-1)?.at ?? 0
     row.awaited = unfinished && { id: unfinished.id, beat: unfinished.beat, leaseMs: unfinished.leaseMs }
-    // An earlier look that is planned plans the next one, however often the attempt shows signs of life.
-    if (unfinished !== undefined) return this.#plan(row, Math.min(row.lookMs, this.#lostMs(row, unfinished.leaseMs)))
+    // Keep an earlier scheduled check. It schedules the next one itself, so frequent heartbeats add no timers.
+    if (unfinished !== undefined)
+      return this.#schedule(row, Math.min(row.lookMs, this.#lostMs(row, unfinished.leaseMs)))
     row.lookMs = Infinity
-    if (phase.kind === 'open' && task.schedule !== undefined) this.#planRuns(row, task, before === undefined, steadyMs)
+    if (phase.kind === 'open' && task.schedule !== undefined)
+      this.#scheduleRuns(row, task, before === undefined, steadyMs)
     else if (phase.kind === 'open') this.#offer(row, task, phase, clocks)
   }
 
-  /** The task is not over, or somebody works on it. */
+  /** Reports whether the task is unfinished or still has a running attempt. */
   knows(key: string): boolean {
     return this.#rows.has(key)
   }
 
-  /** Looks at the task again at that time, and at no other one. */
-  #plan(row: Row, lookMs: number): void {
+  /** Schedules the task's next check, replacing any other. */
+  #schedule(row: Row, lookMs: number): void {
     if (row.lookMs === lookMs) return
     row.lookMs = lookMs
     this.#agenda.plan(lookMs, () => {
       const { key, awaited } = row
       if (row.lookMs !== lookMs || this.#rows.get(key) !== row) return
       row.lookMs = Infinity
-      if (awaited === undefined) this.#again.push(key)
+      if (awaited === undefined) this.#recheck.push(key)
       else if (this.#lostMs(row, awaited.leaseMs) <= this.#nowMs) this.#losses.push({ key, attempt: awaited })
-      else this.#plan(row, this.#lostMs(row, awaited.leaseMs))
+      else this.#schedule(row, this.#lostMs(row, awaited.leaseMs))
     })
   }
 
-  /** The attempt cannot be declared lost yet. It is due again soon, unless a sign of life comes. */
+  /** Defers declaring the attempt lost. It is reported again shortly, unless a heartbeat arrives. */
   spare(key: string, awaited: Pick<Attempt, 'id'>, { steadyMs }: Clocks): void {
     const row = this.#rows.get(key)
-    if (row?.awaited?.id === awaited.id) this.#plan(row, steadyMs + postponedMs)
+    if (row?.awaited?.id === awaited.id) this.#schedule(row, steadyMs + postponedMs)
   }
 
   #lostMs({ key, seenMs }: Row, leaseMs: number): number {
-    return seenMs + leaseMs + lossMs * this.#host.place(key)
+    return seenMs + leaseMs + lossStaggerMs * this.#host.place(key)
   }
 
-  #planRuns(row: Row, task: Task, isNew: boolean, steadyMs: number): void {
+  #scheduleRuns(row: Row, task: Task, isNew: boolean, steadyMs: number): void {
     const waitMs = this.#host.runsInMs(row.key, task)
     if (waitMs === undefined) return
     // A run may have been missed before this node knew the schedule.
     if (isNew || waitMs <= 0) this.runs.push(row.key)
-    this.#plan(row, steadyMs + (waitMs <= 0 ? postponedMs : Math.min(waitMs, recheckMs)))
+    this.#schedule(row, steadyMs + (waitMs <= 0 ? postponedMs : Math.min(waitMs, recheckMs)))
   }
 
-  #offer(row: Row, task: Task, phase: Open, clocks: Clocks): void {
+  #offer(row: Row, task: Task, phase: OpenPhase, clocks: Clocks): void {
     const { key } = row
     if (task.permit !== undefined && task.permit !== this.#node) {
       row.why = `only node ${task.permit} may do it, as version 0.2 had it. If that node is lost, or has no worker for it, release the task from it`
       return
     }
-    const id = this.#missing(key, task, phase)
+    const id = this.#blockerOf(key, task, phase)
     if (id !== undefined) {
       const missing = keyOfTask(id)
       const dependents = this.#dependents.get(missing)
@@ -218,35 +232,35 @@ export class TaskIndex {
       else dependents.add(key)
       return
     }
-    const place = this.#placeOf(key, task)
+    const rank = this.#rankOf(key, task)
     const { steadyMs, wallMs } = clocks
     const dueMs = Math.max(row.seenMs + phase.waitMs, steadyMs + (task.notBefore - wallMs))
-    const atMs = dueMs + offerMs * place
+    const atMs = dueMs + offerStaggerMs * rank
     if (atMs <= steadyMs) {
       this.#fresh.add(row.name)
-      row.queue = this.#queue(row, task.priority, place === 0)
+      row.queue = this.#queue(row, task.priority, rank === 0)
       row.queue.set(key, steadyMs)
       return
     }
     if (dueMs <= steadyMs) this.#offered.add(key)
     row.atMs = atMs
-    this.#plan(row, Math.min(atMs, steadyMs + recheckMs))
+    this.#schedule(row, Math.min(atMs, steadyMs + recheckMs))
   }
 
-  /** How many nodes are offered the task before this one. */
-  #placeOf(key: string, { settings, attempts }: Task): number {
+  /** Returns the number of nodes that are offered the task before this one. */
+  #rankOf(key: string, { settings, attempts }: Task): number {
     const owner = settings.exclusive === true ? attempts.at(-1)?.node : undefined
     if (owner === undefined) return this.#host.place(key)
-    return owner === this.#node ? 0 : placeAfterOwner
+    return owner === this.#node ? 0 : nonHolderRank
   }
 
-  /** The task that has to be over before this one can begin. */
-  #missing(key: string, { after, attempts }: Task, { behind }: Open): string | undefined {
+  /** Returns the id of a task that must finish before this one can begin. */
+  #blockerOf(key: string, { after, attempts }: Task, { behind }: OpenPhase): string | undefined {
     const kindOf = (id: string): Phase['kind'] | undefined => {
       const task = this.#host.read(keyOfTask(id))
       return task && phaseOf(task).kind
     }
-    // A late undo would remove what is made again under the same name.
+    // A pending undo could remove a resource that is recreated under the same name.
     const undone = attempts.filter(({ undo, isRemoved }) => undo !== undefined && !isRemoved)
     const first = [behind, ...undone.map(({ undo }) => undoId(idOfTask(key), undo))]
     const open = first.find((id) => id !== undefined && !['done', 'dropped', undefined].includes(kindOf(id)))
@@ -258,10 +272,10 @@ export class TaskIndex {
     const dependents = this.#dependents.get(key)
     if (dependents === undefined) return
     this.#dependents.delete(key)
-    // Those beyond the first follow at the next call of `due`.
+    // Dependents beyond the first batch are handled by the next call of `due`.
     const [...keys] = dependents
-    for (const dependent of keys.splice(0, atOnce)) this.changed(dependent, clocks)
-    this.#again.push(...keys)
+    for (const dependent of keys.splice(0, batchSize)) this.changed(dependent, clocks)
+    this.#recheck.push(...keys)
   }
 
   #queue({ name, version }: Row, priority: number, isOwn: boolean): Map<string, number> {
@@ -275,17 +289,17 @@ export class TaskIndex {
     return queues[2 * priority + (isOwn ? 0 : 1)] as Map<string, number>
   }
 
-  /** Does what is due by now. Returns the attempts that are lost: no sign of life came for a whole lease. */
-  due(clocks: Clocks): readonly Loss[] {
+  /** Runs the checks that are due. Returns the attempts whose leases expired without a heartbeat. */
+  due(clocks: Clocks): readonly ExpiredLease[] {
     this.#nowMs = clocks.steadyMs
     while (this.#agenda.nextAt <= clocks.steadyMs) this.#agenda.next()?.run()
-    for (const key of this.#again.splice(0, atOnce)) this.changed(key, clocks)
+    for (const key of this.#recheck.splice(0, batchSize)) this.changed(key, clocks)
     const losses = this.#losses
     this.#losses = []
     return losses
   }
 
-  /** The task could not be written. It is offered again after some seconds. */
+  /** Postpones a task that could not be written. It is offered again after `waitMs`. */
   postpone(key: string, clocks: Clocks, why?: string, waitMs: number = postponedMs): void {
     const row = this.#rows.get(key)
     if (row === undefined || row.awaited !== undefined) return
@@ -294,17 +308,17 @@ export class TaskIndex {
     row.queue = undefined
     this.#offered.delete(key)
     row.atMs = clocks.steadyMs + waitMs
-    this.#plan(row, row.atMs)
+    this.#schedule(row, row.atMs)
   }
 
-  /** The state of an open task on this node. */
-  placeOf(key: string, task: Task, { steadyMs, wallMs }: Clocks): Place {
+  /** Returns the local scheduling state of an open task. */
+  placeOf(key: string, task: Task, { steadyMs, wallMs }: Clocks): SchedulingState {
     const row = this.#rows.get(key)
     if (row === undefined || row.queue !== undefined || this.#offered.has(key)) {
       return { state: 'ready', waitMs: 0 }
     }
     const phase = phaseOf(task)
-    const missing = phase.kind === 'open' ? this.#missing(key, task, phase) : undefined
+    const missing = phase.kind === 'open' ? this.#blockerOf(key, task, phase) : undefined
     if (missing !== undefined) return { state: 'blocked', waitMs: 0, missing }
     const waitMs = Math.max(0, row.atMs - steadyMs)
     return {
@@ -314,78 +328,87 @@ export class TaskIndex {
     }
   }
 
-  /** The keys of the tasks that somebody works on, or that ask somebody. */
+  /** Returns the keys of the running or of the escalated tasks. */
   keysOf(state: 'running' | 'asking'): readonly string[] {
     return [...this.#rows.values()].filter((row) => row.state === state).map(({ key }) => key)
   }
 
-  /** Wall time at which the last sign of life of the task's attempt arrived here, if one did. */
+  /** Returns the wall-clock time at which the last heartbeat of the task's attempt arrived, if any did. */
   heardAt(key: string, { steadyMs, wallMs }: Clocks): number | undefined {
     const heardMs = this.#rows.get(key)?.heardMs
     return heardMs === undefined ? undefined : Math.round(wallMs - (steadyMs - heardMs))
   }
 
-  /** For how long the task has been ready to be taken. Undefined if it is not. */
+  /** Returns how long the task has been ready, or undefined if it is not. */
   readyMs(key: string, { steadyMs }: Clocks): number | undefined {
     const sinceMs = this.#rows.get(key)?.queue?.get(key)
     return sinceMs === undefined ? undefined : steadyMs - sinceMs
   }
 
   /**
-   * For how long nothing has happened to the task, if that is much longer than usual. Either its attempt does not end, or it can be taken and
-   * nobody takes any task of its name.
+   * Returns how long the task has made no progress, if that is much longer than is typical. Either its attempt does not
+   * end, or it is ready and no worker takes any task of its name.
    */
-  stuckMs(key: string, { steadyMs, wallMs }: Clocks, mostMs = this.#pace.longMs(taskName(key))): number | undefined {
+  stuckMs(
+    key: string,
+    { steadyMs, wallMs }: Clocks,
+    thresholdMs = this.#durations.longMs(taskName(key)),
+  ): number | undefined {
     const row = this.#rows.get(key)
     const sinceMs = row?.queue?.get(key)
     const isRunning = row?.state === 'running'
     if (row === undefined || (!isRunning && sinceMs === undefined)) return undefined
-    const idleMs = Math.min(steadyMs - (sinceMs ?? 0), wallMs - this.#pace.begunAt(taskName(key)))
+    const idleMs = Math.min(steadyMs - (sinceMs ?? 0), wallMs - this.#durations.begunAt(taskName(key)))
     const quietMs = isRunning ? wallMs - row.begunAt : idleMs
-    return quietMs > mostMs ? quietMs : undefined
+    return quietMs > thresholdMs ? quietMs : undefined
   }
 
-  /** For how long a task of this name can be taken: the one that has waited longest. Undefined if none can. */
+  /** Returns the age of the oldest ready task of this name, or undefined if none is ready. */
   waitingMs(name: string, { steadyMs }: Clocks): number | undefined {
-    const sinceMs = oldestIn([...(this.#ready.get(name)?.values() ?? [])].flat())
+    const sinceMs = oldestReadyMs([...(this.#ready.get(name)?.values() ?? [])].flat())
     return sinceMs === Infinity ? undefined : Math.round(steadyMs - sinceMs)
   }
 
-  /** By task name. Of a name whose tasks were begun before, only what has waited for unusually long. */
-  untaken({ steadyMs, wallMs }: Clocks): readonly Untaken[] {
+  /**
+   * Lists the names whose ready tasks no worker takes. A name whose tasks have run before is listed only after an
+   * unusually long wait.
+   */
+  untaken({ steadyMs, wallMs }: Clocks): readonly UntakenTasks[] {
     return [...this.#ready].flatMap(([name, versions]) => {
       const queues = [...versions.values()].flat()
-      const sinceMs = oldestIn(queues)
-      const begunAt = this.#pace.begunAt(name)
+      const sinceMs = oldestReadyMs(queues)
+      const begunAt = this.#durations.begunAt(name)
       const idleMs = Math.min(steadyMs - sinceMs, wallMs - begunAt)
       const count = queues.reduce((sum, { size }) => sum + size, 0)
-      return idleMs > (begunAt === 0 ? unknownMs : this.#pace.longMs(name)) ? [{ name, count, idleMs }] : []
+      return idleMs > (begunAt === 0 ? noWorkerTimeoutMs : this.#durations.longMs(name))
+        ? [{ name, count, idleMs }]
+        : []
     })
   }
 
   /** The number of stuck tasks, by task name. */
   stuck(clocks: Clocks, among: Iterable<Row> = this.#rows.values()): ReadonlyMap<string, number> {
     const groups = [...byName(among)].map(([name, rows]) => {
-      const mostMs = this.#pace.longMs(name)
-      return [name, rows.filter(({ key }) => this.stuckMs(key, clocks, mostMs) !== undefined).length] as const
+      const thresholdMs = this.#durations.longMs(name)
+      return [name, rows.filter(({ key }) => this.stuckMs(key, clocks, thresholdMs) !== undefined).length] as const
     })
     return new Map(groups)
   }
 
-  /** Whether programs with these versions may work on the task. */
+  /** Reports whether a worker with these versions may work on the task. */
   isFor(key: string, versions: Versions = {}): boolean {
     return (this.#rows.get(key)?.version ?? 0) <= (versions[taskName(key)] ?? Infinity)
   }
 
-  /** A task that is still offered to another node, for a caller that does not wait. */
+  /** Returns a task that is still being offered to a higher-ranked node, for a caller that will not wait. */
   nextOffered(names: readonly string[], versions: Versions = {}): string | undefined {
-    const isWanted = (key: string): boolean => names.includes(taskName(key)) && this.isFor(key, versions)
-    return [...this.#offered].find(isWanted)
+    const isEligible = (key: string): boolean => names.includes(taskName(key)) && this.isFor(key, versions)
+    return [...this.#offered].find(isEligible)
   }
 
   /**
-   * The names of which a task can be taken since the last call, also those that turn up while the caller takes tasks. So a change of one task
-   * costs nothing for workers that wait for others.
+   * Yields the names for which a task has become ready since the last call, including those that appear during the
+   * iteration. A change to one task thus costs nothing for workers that wait for other names.
    */
   *fresh(): Generator<string, void, void> {
     for (const name of this.#fresh) {
@@ -394,7 +417,7 @@ export class TaskIndex {
     }
   }
 
-  /** Counts a name as fresh: a worker that left its tasks alone for a while takes them again. */
+  /** Marks a name as fresh, because a worker that was paused for it can take its tasks again. */
   refresh(name: string): void {
     this.#fresh.add(name)
   }
@@ -404,17 +427,17 @@ export class TaskIndex {
     return this.#queuesUpTo(name, versions[name]).some((queues) => queues.some(({ size }) => size > 0))
   }
 
-  /** The task to take next, which stays in its queue until its record changes. */
+  /** Returns the task to take next. It stays in its queue until its record changes. */
   next(names: readonly string[], versions: Versions = {}): string | undefined {
-    this.#taken += 1
-    const isFair = this.#taken % fairEvery === 0
+    this.#pickCount += 1
+    const isFair = this.#pickCount % fairEvery === 0
     let best: { readonly key: string; readonly rank: number; readonly sinceMs: number } | undefined
     for (const queues of names.flatMap((name) => this.#queuesUpTo(name, versions[name]))) {
-      for (const [place, queue] of queues.entries()) {
+      for (const [index, queue] of queues.entries()) {
         const [first] = queue
         if (first === undefined) continue
         const [key, sinceMs] = first
-        const rank = isFair ? 0 : place
+        const rank = isFair ? 0 : index
         const isBefore = best === undefined || rank < best.rank || (rank === best.rank && sinceMs < best.sinceMs)
         if (isBefore) best = { key, rank, sinceMs }
         if (!isFair) break
@@ -424,30 +447,35 @@ export class TaskIndex {
   }
 
   #queuesUpTo(name: string, version: number = Infinity): readonly (readonly Map<string, number>[])[] {
-    return [...(this.#ready.get(name) ?? [])].flatMap(([one, queues]) => (one <= version ? [queues] : []))
+    return [...(this.#ready.get(name) ?? [])].flatMap(([queueVersion, queues]) =>
+      queueVersion <= version ? [queues] : [],
+    )
   }
 
-  /** The number of tasks in each state, by task name. Tasks that are done or dropped are not counted. */
+  /** Counts the tasks in each state, by task name. Done and cancelled tasks are excluded. */
   counts(): ReadonlyMap<string, TaskCounts> {
     const groups = byName(this.#rows.values())
     for (const name of this.#ready.keys()) if (!groups.has(name)) this.#ready.delete(name)
     return new Map([...groups].map(([name, rows]) => [name, countsOf(rows)]))
   }
 
-  /** The same by kind, with the stuck tasks. Only names that the caller may read are counted, and of the system's own tasks those that ask. */
+  /**
+   * Counts the tasks in each state by kind, and the stuck ones. Includes only names that the caller may read, and
+   * system tasks only if they are escalated.
+   */
   countsByKind(clocks: Clocks, mayRead: (name: string) => boolean): KindCounts {
-    const isShown = ({ key, state }: Row): boolean => state === 'asking' || !isOfSystem(idOfTask(key))
+    const isShown = ({ key, state }: Row): boolean => state === 'asking' || !isSystemTaskId(idOfTask(key))
     const all = [...byName(this.#rows.values())].flatMap(([name, rows]) => (mayRead(name) ? rows.filter(isShown) : []))
     const of = (rows: readonly Row[]): KindCounts['all'] => {
       const stuck = [...this.stuck(clocks, rows).values()].reduce((sum, count) => sum + count, 0)
       return { ...countsOf(rows), stuck }
     }
-    const ofKind = (wanted: TaskKind): KindCounts['all'] => of(all.filter(({ kind }) => kind === wanted))
+    const ofKind = (selected: TaskKind): KindCounts['all'] => of(all.filter(({ kind }) => kind === selected))
     return { all: of(all), effect: ofKind('effect'), workflow: ofKind('workflow') }
   }
 }
 
-function oldestIn(queues: readonly ReadonlyMap<string, number>[]): number {
+function oldestReadyMs(queues: readonly ReadonlyMap<string, number>[]): number {
   return Math.min(...queues.map((queue) => queue.values().next().value ?? Infinity))
 }
 
@@ -461,7 +489,7 @@ function countsOf(rows: readonly Row[]): TaskCounts {
   return counts
 }
 
-function signOf(phase: Phase, unfinished: Attempt | undefined): string {
+function progressMarker(phase: Phase, unfinished: Attempt | undefined): string {
   if (unfinished !== undefined) return `${unfinished.id} ${unfinished.beat}`
   return phase.kind === 'open' && phase.last !== undefined ? `${phase.last.id} over` : ''
 }

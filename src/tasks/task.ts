@@ -1,45 +1,53 @@
 /**
- * A task is a record under `task/<name>/<key>`. Any node may write to it at any time, so its state is not a field: every
- * node computes it from what the record holds, and nodes with equal records agree.
+ * The stored form of a task: a record under `task/<name>/<key>`. Any node may write to it at any time, so its state is
+ * not a field. Every node derives the state from the record, and nodes with equal records agree.
  *
- *   input      [value]; one cell, so that two writers never mix their inputs
- *   options    [TaskSettings]; written with the task, so that all versions of a program treat it alike
- *   priority   0 (first) to 4; 2 if absent
- *   notBefore  wall time in milliseconds
+ *   input      [value]; a single cell, so that concurrent inputs never mix
+ *   options    [TaskSettings]; stored with the task, so that all versions of a worker treat it alike
+ *   priority   0 (highest) to 4; 2 if absent
+ *   notBefore  wall-clock time in milliseconds
  *   after      ids of the tasks that must be done first
- *   attempts   by id: { start, beat, note, end, lost, asks, kept, undone, undo, removed, paid }, each written as a whole.
- *              Only the attempt writes the first four. `lost` comes from a node that saw no sign of life, `removed` from the
- *              end of the undo, `paid` from the node that pays, the others from decisions. `start` names its `reservation`
- *   decision   [{ answer, isAgreed, fence, settles, by, at, reason }]: what was decided about the attempts up to that fence
- *   permit     of a task that version 0.2 added so: the only node that may begin it
- *   steps      of a workflow: the ids of the tasks that it asked for, with their order
- *   schedule   [Schedule]: nodes add a task for each run, and nobody does this one
- *   for        of a step: the ids of the workflows that asked for it, and `*` if somebody else did before
+ *   attempts   by id: { start, beat, note, end, lost, asks, kept, undone, undo, removed, paid }, each written atomically.
+ *              Only the attempt writes the first four. A node that saw no heartbeat writes `lost`, the finished undo
+ *              `removed`, the paying node `paid`, and decisions the rest. `start` names its `reservation`
+ *   decision   [{ answer, isAgreed, fence, settles, by, at, reason }]: the decision on the attempts up to that fence
+ *   permit     only in tasks added by version 0.2: the one node that may begin the task
+ *   steps      in a workflow: the ids of the tasks that it requested, with their order
+ *   schedule   [Schedule]: nodes add a task for each run, and this task itself never runs
+ *   for        in a step: the ids of the workflows that requested it, and `*` if another caller did so first
  */
-import { usualLeaseMs } from '../base/lease.ts'
+import { defaultLeaseMs } from '../base/lease.ts'
 import { compareBytes } from '../base/bytes.ts'
 import { encodeValue } from '../base/msgpack.ts'
-import { areTexts, fieldsIn, isObject, isWhole, textIn, type Value, type Fields } from '../base/value.ts'
+import {
+  isStringArray,
+  asFields,
+  isObject,
+  isNonNegativeInteger,
+  asString,
+  type Value,
+  type Fields,
+} from '../base/value.ts'
 import { latestSchedule, type Schedule } from './every.ts'
-import { longestLeaseMs, lowestPriority, spend, taskSettings } from './new-task.ts'
-import type { Demands, Spend, TaskSettings } from './new-task.ts'
-import { fitting } from '../base/schema.ts'
+import { maxLeaseMs, lowestPriority, spend, taskSettings } from './new-task.ts'
+import type { WorkerRequirements, Spend, TaskSettings } from './new-task.ts'
+import { parseLenient } from '../base/schema.ts'
 
-/** The record of a task as its type reads it. */
+/** A task's entry, as read through the record type. */
 export interface TaskRecord {
   readonly value: Fields
   /** Values of concurrent writes that `value` does not show. */
   readonly concurrent: readonly { readonly value: unknown }[]
 }
 
-export type Ending =
+export type AttemptEnd =
   | { readonly kind: 'done'; readonly at: number; readonly result: Value; readonly receipt?: string }
-  /** Nothing was changed outside. */
+  /** The attempt had no external effect. */
   | {
       readonly kind: 'failed'
       readonly at: number
       readonly error: string
-      /** Another attempt would be refused as well. */
+      /** A retry would be rejected too. */
       readonly isForGood?: boolean
     }
   /** The effect may have happened. */
@@ -47,74 +55,86 @@ export type Ending =
       readonly kind: 'unclear'
       readonly at: number
       readonly error: string
-      /** The provider has accepted the call, so it is not repeated. Its receipt is still to come. */
+      /** The provider accepted the call, so it is not repeated. The receipt is pending. */
       readonly isAccepted?: boolean
     }
-  /** The attempt did nothing. The task waits for `waitMs`, or until the task `behind` is over. */
+  /** The attempt did nothing. The task waits for `waitMs`, or until the task `behind` has finished. */
   | {
       readonly kind: 'later'
       readonly at: number
       readonly waitMs: number
       readonly behind?: string
-      /** The provider was asked for the thing, and did not have it. */
+      /** A lookup at the provider did not find the resource. */
       readonly hasLooked?: boolean
-      /** What it lacked, such as the rest of a budget. */
+      /** What the attempt was missing, such as remaining budget. */
       readonly error?: string
     }
 
 export interface Attempt {
   readonly id: string
-  /** Grows with each attempt. Of two attempts with one fence, the higher id counts as the later one. */
+  /** Increases with each attempt. Between attempts with the same fence, the higher id is the later one. */
   readonly fence: number
   readonly by: string
-  /** Of an exclusive task: the node that had the claim. */
+  /** For an exclusive task, the node that held the lock. */
   readonly node: string | undefined
-  /** Wall time, for people to read. Nothing is decided by it. */
+  /** Wall-clock time at which the attempt began. */
   readonly at: number
   readonly leaseMs: number
   readonly beat: number
   readonly note: Value | undefined
-  readonly end: Ending | undefined
+  readonly end: AttemptEnd | undefined
   readonly isLost: boolean
-  /** Nothing can tell any more whether the effect happened, or another attempt is of no use. */
+  /** The attempt requests escalation: its outcome can no longer be determined, or a retry would be pointless. */
   readonly asks: boolean
-  /** Of an effect: the ids of attempts that may have acted when this one began. It deals with them. */
+  /**
+   * For an effect, the ids of the attempts that were in doubt when this one began. This attempt is responsible for
+   * resolving them.
+   */
   readonly doubts: readonly string[]
-  /** Somebody has decided that what it made stays, beside that of other attempts. */
+  /** An operator has decided to keep this attempt's resource alongside those of other attempts. */
   readonly isKept: boolean
   readonly isUndone: boolean
-  /** The attempt that names the task which undoes it. Attempts that made one thing have one undo. */
+  /**
+   * The attempt id used in the id of the compensation task. Attempts that created the same resource share one
+   * compensation.
+   */
   readonly undo: string | undefined
-  /** That task is done: the thing does not exist any more. */
+  /** The compensation task is done, so the resource no longer exists. */
   readonly isRemoved: boolean
   /** Attempts with the same round call the provider under the same idempotency key. */
   readonly round: number
-  /** It began under the rule of a day: see phase.ts. Version 0.2 asked after some attempts. */
+  /**
+   * The attempt began under the one-day retry window; see phase.ts. Version 0.2 escalated after a fixed number of
+   * attempts.
+   */
   readonly isPatient: boolean
   /** The reservation that pays for the task. */
   readonly reserved: string | undefined
   /** The budget and the amount of that reservation. */
   readonly spend: Spend | undefined
-  /** The node that pays for what the attempt makes. Undefined if the task cost nothing when it began. */
+  /** The node that pays for the attempt's resource. Undefined if the task had no cost when the attempt began. */
   readonly payer: string | undefined
-  /** The amount that it has paid from a budget, and did not get back. */
+  /** The amount paid from a budget and not reimbursed. */
   readonly paid: Spend | undefined
   /** Its reservation was closed, or its node has paid without one. */
   readonly isSettled: boolean
-  /** The run of the node in whose process the worker was. */
+  /** The run of the node in whose process the worker ran. */
   readonly life: string | undefined
-  /** That of the program. */
+  /** The worker's version of the task. */
   readonly version: number
 }
 
 export interface Decision {
-  /** An option of the question that was asked, without the receipt that may follow it. */
+  /** The chosen option, without the receipt that may follow it. */
   readonly answer: string
-  /** Somebody has answered `yes` to this input, and nobody has dropped the task since. */
+  /** An operator has approved this input, and the task has not been cancelled since. */
   readonly isAgreed: boolean
   readonly receipt: string | undefined
   readonly fence: number
-  /** Of an effect: the ids of attempts that may have acted. Others may have begun at the same time on the other side of a partition. */
+  /**
+   * For an effect, the ids of the in-doubt attempts that the decision resolves. Others may have begun concurrently on
+   * the other side of a partition.
+   */
   readonly settles: readonly string[]
   readonly by: string
   readonly at: number
@@ -130,209 +150,228 @@ export interface Task {
   readonly priority: number
   readonly notBefore: number
   readonly after: readonly string[]
-  /** In order: the last one is the current one. */
+  /** In order. The last attempt is the current one. */
   readonly attempts: readonly Attempt[]
   readonly decision: Decision | undefined
-  /** The only node that may begin it. Only tasks that version 0.2 added have one. */
+  /** The only node that may begin the task. Set only in tasks added by version 0.2. */
   readonly permit: string | undefined
-  /** In the order in which they were asked for. */
+  /** The workflow's steps, in the order in which they were requested. */
   readonly steps: readonly string[]
-  /** The workflows that asked for it. */
+  /** The workflows that requested this task as a step. */
   readonly for: readonly string[]
-  /** The task is never done itself. */
+  /** Set for a schedule, which never runs itself. */
   readonly schedule?: Schedule | undefined
 }
 
 const noSettings: TaskSettings = {}
 
 export const taskPrefix = 'task/'
-/** Tasks with such names are the system's own. Listings leave them out unless they are asked for, or somebody is. */
-export const systemName = 'skein:'
-const usualPriority = 2
-const usualAttempts = 5
-/** A record may hold anything. */
-const highestFence = Number.MAX_SAFE_INTEGER - 1
-/** A record keeps this many attempts. */
-export const keptAttempts = 100
+/** The name prefix of system tasks. Listings omit them unless they are requested explicitly or escalated. */
+export const systemTaskPrefix = 'skein:'
+const defaultPriority = 2
+const defaultMaxAttempts = 5
+/** Higher fences are ignored. A record may contain arbitrary values. */
+const maxFence = Number.MAX_SAFE_INTEGER - 1
+/** The number of attempts that a record retains. */
+export const maxRetainedAttempts = 100
 
-export function taskIn({ value, concurrent }: TaskRecord): Task | undefined {
-  const inputs = inputsIn(value['input'], concurrent)
+export function parseTask({ value, concurrent }: TaskRecord): Task | undefined {
+  const inputs = parseInputs(value['input'], concurrent)
   if (inputs.length === 0) return undefined
-  const settings = settingsOf(value['options'], concurrent)
+  const settings = mergeSettings(value['options'], concurrent)
   const { after } = value
   return {
     inputs,
     settings,
-    maxAttempts: settings.attempts ?? usualAttempts,
-    leaseMs: leaseIn(settings.leaseMs),
-    priority: Math.min(wholeIn(value['priority'], usualPriority), lowestPriority),
-    notBefore: wholeIn(value['notBefore'], 0),
+    maxAttempts: settings.attempts ?? defaultMaxAttempts,
+    leaseMs: parseLeaseMs(settings.leaseMs),
+    priority: Math.min(integerOr(value['priority'], defaultPriority), lowestPriority),
+    notBefore: integerOr(value['notBefore'], 0),
     after: Array.isArray(after) ? after.filter((id) => typeof id === 'string') : [],
-    attempts: underClaims(attemptsIn(value['attempts'])),
-    decision: decisionOf(value['decision'], concurrent, settings.ask !== undefined),
-    permit: permitIn(value['permit']),
-    steps: Object.entries(fieldsIn(value['steps']))
-      .sort(([, a], [, b]) => wholeIn(a, 0) - wholeIn(b, 0))
+    attempts: applyLockOrder(parseAttempts(value['attempts'])),
+    decision: mergeDecisions(value['decision'], concurrent, settings.ask !== undefined),
+    permit: parsePermit(value['permit']),
+    steps: Object.entries(asFields(value['steps']))
+      .sort(([, a], [, b]) => integerOr(a, 0) - integerOr(b, 0))
       .map(([id]) => id),
-    for: Object.keys(fieldsIn(value['for'])),
-    schedule: latestSchedule([contentOf(value['schedule']), ...othersOf('schedule', concurrent)]),
+    for: Object.keys(asFields(value['for'])),
+    schedule: latestSchedule([unwrap(value['schedule']), ...concurrentValues('schedule', concurrent)]),
   }
 }
 
-/** In version 0.2, schedules and exclusive tasks have a word here that names no node. */
-function permitIn(value: Value | undefined): string | undefined {
-  const node = textIn(value)
+/** In version 0.2, schedules and exclusive tasks store a marker here that is not a node id. */
+function parsePermit(value: Value | undefined): string | undefined {
+  const node = asString(value)
   return node?.startsWith('@') === true ? undefined : node
 }
 
-/** Settings that were written apart: no demand of one side is lost because the other side did not know it. */
-function settingsOf(shown: Value | undefined, concurrent: TaskRecord['concurrent']): TaskSettings {
-  const settings = settingsIn(contentOf(shown))
-  return othersOf('options', concurrent).reduce<TaskSettings>((merged, value) => {
-    const { effect, exclusive, approve, spend, undo } = settingsIn(value)
-    const demands = { effect, exclusive, approve, spend, undo }
-    const known = Object.entries(demands).filter(([, demand]) => demand !== undefined)
-    return { ...(Object.fromEntries(known) as Demands), ...merged }
+/** Merges concurrently written settings, so that no writer's requirement is lost because another did not know of it. */
+function mergeSettings(winner: Value | undefined, concurrent: TaskRecord['concurrent']): TaskSettings {
+  const settings = parseSettings(unwrap(winner))
+  return concurrentValues('options', concurrent).reduce<TaskSettings>((merged, value) => {
+    const { effect, exclusive, approve, spend, undo } = parseSettings(value)
+    const requirements = { effect, exclusive, approve, spend, undo }
+    const defined = Object.entries(requirements).filter(([, requirement]) => requirement !== undefined)
+    return { ...(Object.fromEntries(defined) as WorkerRequirements), ...merged }
   }, settings)
 }
 
-/** Ignores what it does not understand: any node may have written it. A demand that is false is none. */
-function settingsIn(value: Value | undefined): TaskSettings {
+/** Ignores invalid fields, since any node may have written them. A requirement that is false is treated as absent. */
+function parseSettings(value: Value | undefined): TaskSettings {
   if (value === undefined) return noSettings
-  return Object.fromEntries(Object.entries(fitting(taskSettings, value) ?? {}).filter(([, one]) => one !== false))
+  return Object.fromEntries(
+    Object.entries(parseLenient(taskSettings, value) ?? {}).filter(([, setting]) => setting !== false),
+  )
 }
 
-function spendIn(value: Value | undefined): Spend | undefined {
-  return value !== undefined && isObject(value) ? fitting(spend, value) : undefined
+function parseSpend(value: Value | undefined): Spend | undefined {
+  return value !== undefined && isObject(value) ? parseLenient(spend, value) : undefined
 }
 
-function inputsIn(shown: Value | undefined, concurrent: TaskRecord['concurrent']): readonly Value[] {
-  const input = contentOf(shown)
+function parseInputs(winner: Value | undefined, concurrent: TaskRecord['concurrent']): readonly Value[] {
+  const input = unwrap(winner)
   if (input === undefined) return []
-  const others = othersOf('input', concurrent)
+  const others = concurrentValues('input', concurrent)
   if (others.length === 0) return [input]
-  const byBytes = new Map([input, ...others.map((one) => one ?? null)].map((one) => [encodeValue(one).toString(), one]))
+  const byBytes = new Map(
+    [input, ...others.map((candidate) => candidate ?? null)].map((candidate) => [
+      encodeValue(candidate).toString(),
+      candidate,
+    ]),
+  )
   return [...byBytes.values()].sort((a, b) => compareBytes(encodeValue(a), encodeValue(b)))
 }
 
-/** Some fields hold an array with one value. It keeps the value whole, where an object would be merged field by field. */
-function contentOf(value: Value | undefined): Value | undefined {
+/**
+ * Unwraps a one-element array. Some fields are wrapped so that they merge atomically, whereas an object would merge
+ * field by field.
+ */
+function unwrap(value: Value | undefined): Value | undefined {
   return Array.isArray(value) ? ((value as readonly Value[])[0] ?? null) : undefined
 }
 
-/** What was written to the field apart from the value that is shown. */
-function othersOf(name: string, concurrent: TaskRecord['concurrent']): readonly (Value | undefined)[] {
+/** Returns the values written to the field concurrently with the winning one. */
+function concurrentValues(name: string, concurrent: TaskRecord['concurrent']): readonly (Value | undefined)[] {
   if (concurrent.length === 0) return []
-  const isIt = (path: Value | undefined): boolean => Array.isArray(path) && path.length === 1 && path[0] === name
-  return concurrent.flatMap((one) => {
-    const { path, value } = fieldsIn(one.value)
-    return isIt(path) ? [contentOf(value)] : []
+  const isField = (path: Value | undefined): boolean => Array.isArray(path) && path.length === 1 && path[0] === name
+  return concurrent.flatMap((sibling) => {
+    const { path, value } = asFields(sibling.value)
+    return isField(path) ? [unwrap(value)] : []
   })
 }
 
-export function attemptsIn(value: Value | undefined): readonly Attempt[] {
+export function parseAttempts(value: Value | undefined): readonly Attempt[] {
   const attempts: Attempt[] = []
-  for (const [id, one] of Object.entries(fieldsIn(value))) {
-    const { start, beat, note, end, lost, asks, kept, undone, undo, removed, paid } = fieldsIn(one)
-    const { by, node, at, leaseMs, round, reservation, spend, payer, life, version, doubts, patient } = fieldsIn(
-      contentOf(start),
+  for (const [id, fields] of Object.entries(asFields(value))) {
+    const { start, beat, note, end, lost, asks, kept, undone, undo, removed, paid } = asFields(fields)
+    const { by, node, at, leaseMs, round, reservation, spend, payer, life, version, doubts, patient } = asFields(
+      unwrap(start),
     )
     const fence = Number.parseInt(id, 10)
-    if (typeof by !== 'string' || !(fence > 0 && fence <= highestFence)) continue
+    if (typeof by !== 'string' || !(fence > 0 && fence <= maxFence)) continue
     attempts.push({
       id,
       fence,
       by,
-      node: textIn(node),
-      at: wholeIn(at, 0),
-      leaseMs: leaseIn(leaseMs),
-      beat: wholeIn(beat, 0),
-      note: contentOf(note),
-      end: endingIn(contentOf(end)),
+      node: asString(node),
+      at: integerOr(at, 0),
+      leaseMs: parseLeaseMs(leaseMs),
+      beat: integerOr(beat, 0),
+      note: unwrap(note),
+      end: parseAttemptEnd(unwrap(end)),
       isLost: lost === true,
       asks: asks === true,
-      doubts: areTexts(doubts) ? doubts : [],
+      doubts: isStringArray(doubts) ? doubts : [],
       isKept: kept === true,
       isUndone: undone === true,
-      undo: textIn(undo),
+      undo: asString(undo),
       isRemoved: removed === true,
       isPatient: patient === true,
-      round: wholeIn(round, 0),
-      reserved: textIn(reservation),
-      spend: spendIn(spend),
-      payer: textIn(payer),
-      paid: spendIn(contentOf(paid)),
+      round: integerOr(round, 0),
+      reserved: asString(reservation),
+      spend: parseSpend(spend),
+      payer: asString(payer),
+      paid: parseSpend(unwrap(paid)),
       isSettled: Array.isArray(paid),
-      life: textIn(life),
-      version: wholeIn(version, 0),
+      life: asString(life),
+      version: integerOr(version, 0),
     })
   }
-  // A claim ends with the attempt that does the task. Once that one has arrived, none is missing.
-  const done = new Set(attempts.filter(({ end }) => end?.kind === 'done').map(claimOf))
-  const arrived = attempts.filter((one) => !one.id.endsWith(missingAttempt) || !done.has(claimOf(one)))
+  // The successful attempt is the last under its lock. Once it has arrived, no attempt of that lock is missing.
+  const done = new Set(attempts.filter(({ end }) => end?.kind === 'done').map(lockNumberOf))
+  const arrived = attempts.filter(
+    (attempt) => !attempt.id.endsWith(missingAttemptSuffix) || !done.has(lockNumberOf(attempt)),
+  )
   return arrived.sort((a, b) => a.fence - b.fence || (a.id < b.id ? -1 : 1))
 }
 
-/** The end of the id of an attempt that stands for those of a former owner, which may have acted and be unknown here. */
-export const missingAttempt = '-missing'
+/**
+ * The id suffix of a placeholder for a former lock holder's attempts, which may have acted without reaching this node.
+ */
+export const missingAttemptSuffix = '-missing'
 
-/** An attempt under a claim has the number of the claim times this as its fence, and its own number. */
-export const fencesOfClaim = 1_000
+/** The fence of an attempt under a lock is the lock number times this constant, plus the attempt's own number. */
+export const fencesPerLock = 1_000
 
-/** The claim under which the attempt began. 0 if the task was not exclusive then. */
-export function claimOf({ fence }: Pick<Attempt, 'fence'>): number {
-  return Math.floor(fence / fencesOfClaim)
+/** Returns the number of the lock under which the attempt began, or 0 if the task was not exclusive then. */
+export function lockNumberOf({ fence }: Pick<Attempt, 'fence'>): number {
+  return Math.floor(fence / fencesPerLock)
 }
 
 /**
- * Attempts of an earlier claim are over when a later one is known, and may arrive after it. The owner of the later claim deals with what they
- * did: it did not begin before it knew of them, or it has recorded that there may be one.
+ * Treats unfinished attempts under an earlier lock as lost once a later lock is known, even if they arrive afterwards.
+ * The later holder is responsible for their outcomes: it either knew of them before it began, or recorded that one may
+ * exist.
  */
-function underClaims(attempts: readonly Attempt[]): readonly Attempt[] {
+function applyLockOrder(attempts: readonly Attempt[]): readonly Attempt[] {
   const [first, last] = [attempts[0], attempts.at(-1)]
-  if (first === undefined || last === undefined || claimOf(first) === claimOf(last)) return attempts
-  const known = attempts.map((one) =>
-    one.end === undefined && claimOf(one) < claimOf(last) ? { ...one, isLost: true } : one,
+  if (first === undefined || last === undefined || lockNumberOf(first) === lockNumberOf(last)) return attempts
+  const fenced = attempts.map((attempt) =>
+    attempt.end === undefined && lockNumberOf(attempt) < lockNumberOf(last) ? { ...attempt, isLost: true } : attempt,
   )
-  const unclear = known.filter((one) => claimOf(one) > 0 && isUnclear(one))
-  if (unclear.length === 0) return known
-  return known.map((one) => {
-    const before = unclear.filter((other) => claimOf(other) < claimOf(one)).map(({ id }) => id)
-    return before.length === 0 ? one : { ...one, doubts: [...new Set([...one.doubts, ...before])] }
+  const unclear = fenced.filter((attempt) => lockNumberOf(attempt) > 0 && hasUnknownOutcome(attempt))
+  if (unclear.length === 0) return fenced
+  return fenced.map((attempt) => {
+    const before = unclear.filter((other) => lockNumberOf(other) < lockNumberOf(attempt)).map(({ id }) => id)
+    return before.length === 0 ? attempt : { ...attempt, doubts: [...new Set([...attempt.doubts, ...before])] }
   })
 }
 
-/** It was lost or ended without a clear answer, so its effect may have happened. */
-export function isUnclear({ end, isLost }: Attempt): boolean {
+/** Reports whether the attempt was lost or ended with an unknown outcome, so that its effect may have happened. */
+export function hasUnknownOutcome({ end, isLost }: Attempt): boolean {
   return end === undefined ? isLost : end.kind === 'unclear'
 }
 
-/** Whether the reservation of the attempt has the amount that the task costs. A program may have demanded another one since. */
-export function isPaying({ reserved, spend }: Attempt, { settings }: Task): boolean {
+/**
+ * Reports whether the attempt's reservation matches the task's cost. A worker may have required a different cost since.
+ */
+export function hasMatchingReservation({ reserved, spend }: Attempt, { settings }: Task): boolean {
   const { budget, amount } = settings.spend ?? {}
   return reserved !== undefined && spend?.budget === budget && spend?.amount === amount
 }
 
-/** The ids of the reservations that can pay for the next thing. */
+/** Returns the ids of the open reservations that can pay for the next resource. */
 export function openReservations(task: Task): readonly string[] {
-  return task.attempts.flatMap((one) => (!one.isSettled && isPaying(one, task) ? (one.reserved ?? []) : []))
+  return task.attempts.flatMap((attempt) =>
+    !attempt.isSettled && hasMatchingReservation(attempt, task) ? (attempt.reserved ?? []) : [],
+  )
 }
 
-function endingIn(value: Value | undefined): Ending | undefined {
-  const { kind, at: told, result, receipt, error, isAccepted, isForGood, waitMs, behind, hasLooked } = fieldsIn(value)
-  const at = wholeIn(told, 0)
+function parseAttemptEnd(value: Value | undefined): AttemptEnd | undefined {
+  const { kind, at: rawAt, result, receipt, error, isAccepted, isForGood, waitMs, behind, hasLooked } = asFields(value)
+  const at = integerOr(rawAt, 0)
   if (kind === 'done') {
     return { kind, at, result: result ?? null, ...(typeof receipt === 'string' && { receipt }) }
   }
-  if (kind === 'failed') return { kind, at, error: textIn(error) ?? '', ...(isForGood === true && { isForGood }) }
+  if (kind === 'failed') return { kind, at, error: asString(error) ?? '', ...(isForGood === true && { isForGood }) }
   if (kind === 'unclear') {
-    return { kind, at, error: textIn(error) ?? '', ...(isAccepted === true && { isAccepted }) }
+    return { kind, at, error: asString(error) ?? '', ...(isAccepted === true && { isAccepted }) }
   }
   if (kind !== 'later') return undefined
   return {
     kind,
     at,
-    waitMs: wholeIn(waitMs, 0),
+    waitMs: integerOr(waitMs, 0),
     ...(typeof behind === 'string' && { behind }),
     ...(hasLooked === true && { hasLooked }),
     ...(typeof error === 'string' && { error }),
@@ -340,66 +379,69 @@ function endingIn(value: Value | undefined): Ending | undefined {
 }
 
 /**
- * Of decisions that were made apart, one that is no agreement counts. The others are in its history. Different answers to a question count as
- * none, so it is asked again.
+ * Merges concurrent decisions. A non-approval wins over an approval, and the others remain in the history. Conflicting
+ * answers to a question cancel out, so it is asked again.
  */
-function decisionOf(
-  shown: Value | undefined,
+function mergeDecisions(
+  winner: Value | undefined,
   concurrent: TaskRecord['concurrent'],
   isQuestion: boolean,
 ): Decision | undefined {
-  const decision = decisionIn(contentOf(shown), isQuestion)
-  const others = othersOf('decision', concurrent).map((value) => decisionIn(value, isQuestion))
-  if (isQuestion && others.some((one) => one?.answer !== decision?.answer)) return undefined
-  return (decision?.isAgreed === true ? others.find((one) => one?.isAgreed === false) : undefined) ?? decision
+  const decision = parseDecision(unwrap(winner), isQuestion)
+  const others = concurrentValues('decision', concurrent).map((value) => parseDecision(value, isQuestion))
+  if (isQuestion && others.some((other) => other?.answer !== decision?.answer)) return undefined
+  return (decision?.isAgreed === true ? others.find((other) => other?.isAgreed === false) : undefined) ?? decision
 }
 
-/** In records of version 0.2: `retry`, where somebody has to agree again. */
-const retryAfterAgreement = 'again'
+/** The form of `retry` in records of version 0.2 when a new approval is required. */
+const legacyRetryAnswer = 'again'
 
-function decisionIn(value: Value | undefined, isQuestion: boolean): Decision | undefined {
-  const { answer, isAgreed, receipt, fence, settles, by, at, reason } = fieldsIn(value)
+function parseDecision(value: Value | undefined, isQuestion: boolean): Decision | undefined {
+  const { answer, isAgreed, receipt, fence, settles, by, at, reason } = asFields(value)
   if (typeof answer !== 'string' || typeof by !== 'string') return undefined
   return {
-    answer: answer === retryAfterAgreement && !isQuestion ? 'retry' : answer,
+    answer: answer === legacyRetryAnswer && !isQuestion ? 'retry' : answer,
     isAgreed: isAgreed === true || answer === 'yes',
-    receipt: textIn(receipt),
-    fence: wholeIn(fence, 0),
-    settles: areTexts(settles) ? settles : [],
+    receipt: asString(receipt),
+    fence: integerOr(fence, 0),
+    settles: isStringArray(settles) ? settles : [],
     by,
-    at: wholeIn(at, 0),
-    reason: textIn(reason),
+    at: integerOr(at, 0),
+    reason: asString(reason),
   }
 }
 
-function leaseIn(value: unknown): number {
-  return Math.min(wholeIn(value, usualLeaseMs), longestLeaseMs)
+function parseLeaseMs(value: unknown): number {
+  return Math.min(integerOr(value, defaultLeaseMs), maxLeaseMs)
 }
 
-function wholeIn(value: unknown, otherwise: number): number {
-  return isWhole(value) ? value : otherwise
+function integerOr(value: unknown, fallback: number): number {
+  return isNonNegativeInteger(value) ? value : fallback
 }
 
-/** `review/40` is the task under the entry `task/review/40`. */
+/** Returns the entry key of a task id: `task/review/40` for `review/40`. */
 export function keyOfTask(id: string): string {
   return taskPrefix + id
 }
 
-/** Whether only the system adds the task, and works on it. `id` may also be a name with a slash. */
-export function isOfSystem(id: string): boolean {
-  // The questions and timers of a workflow are its own.
+/**
+ * Reports whether this is a system task, which only Skein itself adds and runs. `id` may also be a name followed by a
+ * slash.
+ */
+export function isSystemTaskId(id: string): boolean {
+  // The questions and timers of a workflow belong to that workflow.
   const [, workflow] = /^skein:(?:question|timer)\/(.*)/s.exec(id) ?? []
-  return workflow === undefined ? id.startsWith(systemName) : isOfSystem(workflow)
+  return workflow === undefined ? id.startsWith(systemTaskPrefix) : isSystemTaskId(workflow)
 }
 
-/** The name under which people know a task of the system: that of its kind, or of what it does. */
-export function withoutSystem(name: string): string {
-  return name.startsWith(systemName) ? name.slice(systemName.length) : name
+/** Strips the system prefix, which leaves the display name of the task: its resource kind or its action. */
+export function stripSystemPrefix(name: string): string {
+  return name.startsWith(systemTaskPrefix) ? name.slice(systemTaskPrefix.length) : name
 }
 
-/** Programs of a lower version leave the task alone. */
+/** Returns the minimum version that a worker needs to take the task. */
 export function taskVersion({ settings, attempts }: Task): number {
-  return attempts.reduce((most, { version }) => Math.max(most, version), settings.version ?? 0)
+  return attempts.reduce((max, { version }) => Math.max(max, version), settings.version ?? 0)
 }
 
 export function idOfTask(key: string): string {
@@ -407,8 +449,8 @@ export function idOfTask(key: string): string {
 }
 
 /**
- * The task that takes back what this attempt did. Programs that define the task work on it. Attempts that began apart have the same fence, so
- * only the id of the attempt is unique.
+ * Returns the id of the task that compensates this attempt. Workers that define the original task also run it. It
+ * includes the attempt id, because concurrent attempts share a fence.
  */
 export function undoId(id: string, attempt: string | undefined): string {
   const end = id.indexOf('/')
@@ -420,7 +462,7 @@ export function taskName(key: string): string {
   return end === -1 ? '' : key.slice(taskPrefix.length, end)
 }
 
-/** The key of the entry for an id. Undefined if the id has no name or no key. */
+/** Returns the entry key for a task id, or undefined if the id lacks a name or a key. */
 export function entryOfTask(id: string): string | undefined {
   const key = keyOfTask(id)
   const name = taskName(key)

@@ -2,11 +2,11 @@ import { expect, test, vi } from 'vitest'
 import { digestOf } from '../base/digest.ts'
 import type { Value, Fields } from '../base/value.ts'
 import { addTask, beginAttempt, endAttempt, heldAttempt, loseAttempt, readTask, renewAttempt } from './attempts.ts'
-import type { Begun, TaskEntry } from './attempts.ts'
-import { addStep, decideTask, takeBack } from './decisions.ts'
+import type { StartedAttempt, TaskEntry } from './attempts.ts'
+import { addStep, decideTask, compensateStep } from './decisions.ts'
 import { finishAttempt, takenTask } from './worker-requests.ts'
 import { phaseOf } from './phase.ts'
-import { taskIn, type Task } from './task.ts'
+import { parseTask, type Task } from './task.ts'
 import { TaskIndex } from './task-index.ts'
 import { viewOf } from './view.ts'
 import type { Effect } from './new-task.ts'
@@ -43,7 +43,7 @@ class Entry implements TaskEntry {
   }
 
   get task(): Task {
-    return taskIn(this.read()) as Task
+    return parseTask(this.read()) as Task
   }
 
   begin(by = 'ann'): string {
@@ -140,7 +140,7 @@ test('[TA3] of two attempts that began at once one holds the task, the same one 
 test('[TA11] different inputs under one key that were written apart are a question', () => {
   const value = { input: ['b'] }
   const concurrent = [{ value: { path: ['input'], value: ['a'] } }, { value: { path: ['priority'], value: 1 } }]
-  const task = taskIn({ value, concurrent }) as Task
+  const task = parseTask({ value, concurrent }) as Task
   expect(task.inputs).toEqual(['a', 'b'])
   expect(phaseOf(task)).toMatchObject({ kind: 'asking', question: { why: 'input', options: ['1', '2', 'drop'] } })
   const written: Fields[] = []
@@ -189,7 +189,7 @@ test('[TA1] fields that nobody could have meant are read as if they were absent'
     attempts,
     decision: [3],
   }
-  expect(taskIn({ value, concurrent: [] })).toMatchObject({
+  expect(parseTask({ value, concurrent: [] })).toMatchObject({
     priority: 4,
     after: ['job/2'],
     notBefore: 0,
@@ -197,7 +197,7 @@ test('[TA1] fields that nobody could have meant are read as if they were absent'
     attempts: [{ by: 'bob', end: undefined, leaseMs: 30_000 }],
     decision: undefined,
   })
-  expect(taskIn({ value: { input: 'a' }, concurrent: [] })).toBeUndefined()
+  expect(parseTask({ value: { input: 'a' }, concurrent: [] })).toBeUndefined()
 })
 
 class Shelf {
@@ -349,7 +349,7 @@ test('[EF2] a space that was made again under its name has other idempotency key
     return entry
   }
   const keyIn = (entry: Entry, generation: number): string => {
-    const begun = beginAttempt(entry, { agent: 'ann', nowMs: 0, unique: 'a', generation }) as Begun
+    const begun = beginAttempt(entry, { agent: 'ann', nowMs: 0, unique: 'a', generation }) as StartedAttempt
     return takenTask('shop', entry.key, begun).idempotencyKey
   }
   const keys = [1, 2, 3].map((generation) => keyIn(added(), generation))
@@ -603,10 +603,10 @@ test('[TA12] of two answers to an approval that were given apart, the no counts'
   const decision = (answer: string): Value => [{ answer, fence: 0, by: 'eve', at: 0 }]
   const value = { input: [1], options: [{ approve: true }], decision: decision('yes') }
   const concurrent = [{ value: { path: ['decision'], value: decision('no') } }]
-  expect(phaseOf(taskIn({ value, concurrent: [] }) as Task)).toMatchObject({ kind: 'open' })
-  expect(phaseOf(taskIn({ value, concurrent }) as Task)).toMatchObject({ kind: 'dropped' })
+  expect(phaseOf(parseTask({ value, concurrent: [] }) as Task)).toMatchObject({ kind: 'open' })
+  expect(phaseOf(parseTask({ value, concurrent }) as Task)).toMatchObject({ kind: 'dropped' })
   const dropped = [{ value: { path: ['decision'], value: decision('drop') } }]
-  expect(phaseOf(taskIn({ value, concurrent: dropped }) as Task)).toMatchObject({ kind: 'dropped' })
+  expect(phaseOf(parseTask({ value, concurrent: dropped }) as Task)).toMatchObject({ kind: 'dropped' })
 })
 
 test('[EF7] an answer about one attempt leaves the question about another that its author did not know', () => {
@@ -670,7 +670,7 @@ test('an effect that version 0.2 asked about after five failures is not tried ag
   for (let attempt = 0; attempt < 5; attempt++) finishAttempt(entry, entry.begin(), { error: 'no answer' }, eve)
   expect(phaseOf(entry.task).kind).toBe('open')
   const earlier = JSON.parse(JSON.stringify(entry.value).replaceAll(',"patient":true', '')) as Fields
-  expect(phaseOf(taskIn({ value: earlier, concurrent: [] }) as Task).kind).toBe('asking')
+  expect(phaseOf(parseTask({ value: earlier, concurrent: [] }) as Task).kind).toBe('asking')
 })
 
 test('[TA12] an agreement is about one input', () => {
@@ -704,7 +704,7 @@ test('[TA12] an agreement to one input, given apart from the choice of another o
   // At another node, somebody has agreed to the first input meanwhile.
   const value = { ...entry.value, decision: [{ answer: 'yes', fence: 0, by: 'ann', at: 0 }] }
   const concurrent = [{ value: { path: ['decision'], value: entry.value['decision'] } }]
-  expect(phaseOf(taskIn({ value, concurrent }) as Task)).toMatchObject({ question: { why: 'approve' } })
+  expect(phaseOf(parseTask({ value, concurrent }) as Task)).toMatchObject({ question: { why: 'approve' } })
 })
 
 test('[TA13] only the attempt that holds the task demands something of it, and it takes no agreement away', () => {
@@ -778,11 +778,11 @@ test('[WF4] a workflow takes back what it asked for first, and nothing else', ()
   for (const one of [own, foreign]) addStep(workflow, attempt, one as Entry, task)
   const end = { error: 'no space', isNotDone: true }
   finishAttempt(workflow, attempt, end, eve)
-  for (const one of [own, foreign, unrelated]) takeBack(one as Entry, 'hire/1', eve)
+  for (const one of [own, foreign, unrelated]) compensateStep(one as Entry, 'hire/1', eve)
   const kinds = [own, foreign, unrelated].map((one) => phaseOf((one as Entry).task).kind)
   expect(kinds).toEqual(['dropped', 'asking', 'asking'])
   // The mark of a caller that was there first is no workflow that could give it up.
-  takeBack(foreign as Entry, '*', eve)
+  compensateStep(foreign as Entry, '*', eve)
   expect(phaseOf((foreign as Entry).task).kind).toBe('asking')
   // The same answer, sent again after somebody has decided to retry, drops nothing.
   decideTask(workflow, 'retry', eve)

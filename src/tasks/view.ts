@@ -1,18 +1,18 @@
-/** How a task is shown to programs and people: its state, and in words what is known about it. */
+/** The public view of a task: its state, and a human-readable explanation of it. */
 import { durationText } from '../base/readable.ts'
-import { fieldsIn } from '../base/value.ts'
-import { jsonValue, listOf, object, oneOf, text, truth, whole, type ValueOf } from '../base/schema.ts'
-import { adviceOf, answersTo, duplicateRisk, possibleAnswer, presentLook } from './answers.ts'
+import { asFields } from '../base/value.ts'
+import { jsonValue, listOf, object, oneOf, string, boolean, integer, type ValueOf } from '../base/schema.ts'
+import { adviceOf, decisionOptionsOf, duplicateRisk, taskDecisionOption, currentObservation } from './answers.ts'
 import { providerKey } from './attempts.ts'
 import type { Schedule } from './every.ts'
-import { phaseOf, reasons, receiptsOf, type Phase, type Question } from './phase.ts'
+import { phaseOf, escalationReasons, receiptsOf, type Phase, type Escalation } from './phase.ts'
 import { idOfTask, taskName, type Attempt, type Task } from './task.ts'
 import type { Effect } from './new-task.ts'
 
 export const taskStateNames = ['ready', 'waiting', 'blocked', 'running', 'asking', 'done', 'dropped'] as const
 export type TaskState = (typeof taskStateNames)[number]
 
-/** Tasks that change something outside, and those that ask for other tasks. */
+/** Effects change external state. Workflows request other tasks as steps. */
 export const taskKinds = ['effect', 'workflow'] as const
 export type TaskKind = (typeof taskKinds)[number]
 
@@ -20,7 +20,7 @@ export function kindOf({ settings, steps }: Pick<Task, 'settings' | 'steps'>): T
   return settings.effect !== undefined ? 'effect' : steps.length > 0 ? 'workflow' : undefined
 }
 
-/** The state of the task, by names that other systems use too. */
+/** Detailed task states, under names that other systems also use. */
 export const taskLabels = [
   'queued',
   'running',
@@ -39,62 +39,65 @@ export const taskLabels = [
 type TaskLabel = (typeof taskLabels)[number]
 
 export const attemptSchema = object({
-  attempt: text,
-  by: text,
-  at: whole,
+  attempt: string,
+  by: string,
+  at: integer,
   end: oneOf(['done', 'failed', 'unclear', 'later', 'lost', 'running']),
-  'error?': text,
+  'error?': string,
   'note?': jsonValue,
-  'receipt?': text,
+  'receipt?': string,
 })
 export interface AttemptView extends ValueOf<typeof attemptSchema> {}
 
 export const taskFields = {
-  id: { ...text, description: 'The name of the task and its key, such as `review/40`.' },
-  title: { ...text, description: 'What it is about: the `title` of its input, or its name and key as words.' },
+  id: { ...string, description: 'The name of the task and its key, such as `review/40`.' },
+  title: { ...string, description: 'What it is about: the `title` of its input, or its name and key as words.' },
   'kind?': oneOf(taskKinds, 'A task that changes something outside, or one that asked for others.'),
   state: oneOf(taskStateNames),
   label: oneOf(taskLabels, 'Its state in more detail.'),
-  says: { ...text, description: 'Why it is in this state, in words.' },
-  'stuckMs?': { ...whole, description: 'For so long nothing has happened to it, which is much longer than usual.' },
+  says: { ...string, description: 'Why it is in this state, in words.' },
+  'stuckMs?': { ...integer, description: 'For so long nothing has happened to it, which is much longer than usual.' },
   input: jsonValue,
-  priority: whole,
-  'notBefore?': whole,
-  'waitsUntil?': { ...whole, description: 'When a task that is `waiting` can be taken.' },
-  'after?': listOf(text),
+  priority: integer,
+  'notBefore?': integer,
+  'waitsUntil?': { ...integer, description: 'When a task that is `waiting` can be taken.' },
+  'after?': listOf(string),
   attempts: listOf(attemptSchema),
   'question?': object({
-    why: oneOf(reasons),
-    options: { ...listOf(text), description: 'The answers that it takes.' },
+    why: oneOf(escalationReasons),
+    options: { ...listOf(string), description: 'The answers that it takes.' },
     'inputs?': listOf(jsonValue),
-    'conflict?': { ...text, description: 'The id of the conflict that an answer decides.' },
+    'conflict?': { ...string, description: 'The id of the conflict that an answer decides.' },
     answers: {
-      ...listOf(possibleAnswer),
+      ...listOf(taskDecisionOption),
       description: 'The same answers with their consequences, the recommended one first.',
     },
-    advice: text,
+    advice: string,
     duplicateRisk: oneOf(['none', 'high'], '`high`: it may have happened already.'),
-    'canLook?': { ...truth, description: 'A program that does the task can ask the provider: see `look`.' },
-    'look?': presentLook,
-    'owner?': { ...text, description: 'The agent or person who is to answer.' },
+    'canLook?': { ...boolean, description: 'A program that does the task can ask the provider: see `look`.' },
+    'look?': currentObservation,
+    'owner?': { ...string, description: 'The agent or person who is to answer.' },
   }),
   'result?': jsonValue,
-  'doneAt?': whole,
-  'receipt?': text,
-  'links?': { ...listOf(object({ receipt: text, url: text })), description: 'Where the provider shows what it made.' },
-  'decision?': object({ answer: text, by: text, at: whole, 'reason?': text }, 'The last decision about it.'),
-  'promise?': { ...text, description: 'Of an effect: what holds after a crash and while the network is cut.' },
+  'doneAt?': integer,
+  'receipt?': string,
+  'links?': {
+    ...listOf(object({ receipt: string, url: string })),
+    description: 'Where the provider shows what it made.',
+  },
+  'decision?': object({ answer: string, by: string, at: integer, 'reason?': string }, 'The last decision about it.'),
+  'promise?': { ...string, description: 'Of an effect: what holds after a crash and while the network is cut.' },
   'idempotencyKey?': {
-    ...text,
+    ...string,
     description: 'The idempotency key of the last attempt at the effect, for a provider that takes one.',
   },
-  'steps?': listOf(text),
+  'steps?': listOf(string),
   'spend?': object(
     {
-      budget: text,
-      amount: whole,
-      'keep?': truth,
-      'isReserved?': { ...truth, description: 'For a single task: the budget holds the amount for it now.' },
+      budget: string,
+      amount: integer,
+      'keep?': boolean,
+      'isReserved?': { ...boolean, description: 'For a single task: the budget holds the amount for it now.' },
     },
     'The amount that it takes from a budget when it is done.',
   ),
@@ -102,18 +105,18 @@ export const taskFields = {
 export const taskView = { ...object(taskFields), title: 'Task' }
 export interface TaskView extends ValueOf<typeof taskView> {}
 
-/** What only this node knows about an open task. */
-export interface Place {
+/** The scheduling state of an open task, which is local to this node. */
+export interface SchedulingState {
   readonly state: 'ready' | 'waiting' | 'blocked'
-  /** For how long it still waits. */
+  /** The remaining wait. */
   readonly waitMs: number
-  /** The same as a wall time. */
+  /** The end of the wait, as a wall-clock time. */
   readonly untilMs?: number
-  /** Of a schedule: the time of its next run. */
+  /** For a schedule, the time of its next run. */
   readonly run?: string
   /** The task that it waits for. */
   readonly missing?: string
-  /** The reason why it could not be taken a moment ago. */
+  /** The reason why the task was recently postponed. */
   readonly why?: string | undefined
 }
 
@@ -129,27 +132,27 @@ export function attemptView({ id, by, at, end, isLost, note }: Attempt): Attempt
   }
 }
 
-export function viewOf(space: string, key: string, task: Task, placeOf: () => Place): TaskView {
+export function viewOf(space: string, key: string, task: Task, schedulingOf: () => SchedulingState): TaskView {
   const phase = phaseOf(task)
   const kind = kindOf(task)
-  const place = phase.kind === 'open' ? placeOf() : undefined
+  const scheduling = phase.kind === 'open' ? schedulingOf() : undefined
   const [input = null] = task.inputs
   const { settings, steps, schedule, decision } = task
   const last = task.attempts.at(-1)
   const after = phase.kind === 'open' && phase.behind !== undefined ? [...task.after, phase.behind] : task.after
   const links = linksOf(task)
-  const answers = phase.kind === 'asking' ? answersTo(phase.question, task) : []
+  const answers = phase.kind === 'asking' ? decisionOptionsOf(phase.question, task) : []
   return {
     id: idOfTask(key),
     title: taskTitle(key, task),
     ...(kind !== undefined && { kind }),
-    state: place?.state ?? (phase.kind as Exclude<Phase['kind'], 'open'>),
+    state: scheduling?.state ?? (phase.kind as Exclude<Phase['kind'], 'open'>),
     label: labelOf(phase, task),
-    says: says(phase, task, place).replace(/[^.?!]$/, '$&.'),
+    says: describeState(phase, task, scheduling).replace(/[^.?!]$/, '$&.'),
     input: schedule?.task['input'] ?? input,
     priority: task.priority,
     ...(task.notBefore > 0 && { notBefore: task.notBefore }),
-    ...(place?.untilMs !== undefined && { waitsUntil: place.untilMs }),
+    ...(scheduling?.untilMs !== undefined && { waitsUntil: scheduling.untilMs }),
     ...(after.length > 0 && { after }),
     attempts: task.attempts.map(attemptView),
     ...(phase.kind === 'asking' && {
@@ -175,29 +178,29 @@ export function viewOf(space: string, key: string, task: Task, placeOf: () => Pl
     ...(phase.kind === 'done' && { result: phase.result, doneAt: phase.at }),
     ...(phase.kind === 'done' && phase.receipt !== undefined && { receipt: phase.receipt }),
     ...(links.length > 0 && { links }),
-    ...(settings.effect !== undefined && { promise: promiseOf(settings.effect, settings.exclusive === true) }),
+    ...(settings.effect !== undefined && { promise: describeGuarantee(settings.effect, settings.exclusive === true) }),
     ...(settings.effect !== undefined && last && { idempotencyKey: providerKey(space, idOfTask(key), last) }),
     ...(steps.length > 0 && { steps }),
     ...(settings.spend !== undefined && { spend: settings.spend }),
   }
 }
 
-/** Fields of the input in a title. A guess: an order and its amount. */
-const mostFields = 2
-const longestField = 40
+/** Maximum number of input fields in a title. Untuned: enough for an order and its amount. */
+const maxTitleFields = 2
+const maxFieldLength = 40
 
-/** `Refund 4711, amount 40`. */
+/** Builds a title such as `Refund 4711, amount 40`. */
 export function taskTitle(key: string, { inputs: [input = null] }: Pick<Task, 'inputs'>): string {
-  const fields = fieldsIn(input)
+  const fields = asFields(input)
   if (typeof fields['title'] === 'string' && fields['title'] !== '') return fields['title']
   const id = idOfTask(key)
   const [name = '', ...rest] = id.split('/')
   const more = Object.entries(fields)
     .flatMap(([field, value]) => (typeof value === 'string' || typeof value === 'number' ? [[field, `${value}`]] : []))
-    .filter(([, value = '']) => value !== '' && value.length <= longestField && !id.includes(value))
+    .filter(([, value = '']) => value !== '' && value.length <= maxFieldLength && !id.includes(value))
     .map(([field, value]) => `, ${field} ${value}`)
   const words = `${name.replaceAll(/[-_:]+/g, ' ')} ${rest.join('/')}`.trim()
-  return words.slice(0, 1).toUpperCase() + words.slice(1) + more.slice(0, mostFields).join('')
+  return words.slice(0, 1).toUpperCase() + words.slice(1) + more.slice(0, maxTitleFields).join('')
 }
 
 function labelOf(phase: Phase, task: Task): TaskLabel {
@@ -228,7 +231,7 @@ function labelOf(phase: Phase, task: Task): TaskLabel {
   }
 }
 
-/** The address of each thing that an effect made. */
+/** Returns the URL of each resource that an effect created. */
 function linksOf({ settings: { effect }, attempts, decision }: Task): NonNullable<TaskView['links']> {
   const template = effect?.link
   if (template === undefined) return []
@@ -238,31 +241,31 @@ function linksOf({ settings: { effect }, attempts, decision }: Task): NonNullabl
   }))
 }
 
-/** A task that runs or could be taken, and gets no further. */
+/** Marks the view of a running or ready task that makes no progress. */
 export function stuckView(view: TaskView, stuckMs: number): TaskView {
   return { ...view, stuckMs, says: `${view.says} Nothing has happened for ${durationText(stuckMs)}, which is unusual.` }
 }
 
-/** What holds for an effect after a crash and while the network is cut: see docs/guide/once.md. */
-function promiseOf({ keyForMs, findAfterMs }: Effect, isExclusive: boolean): string {
+/** Describes an effect's guarantee after a crash and during a partition. See docs/guide/once.md. */
+function describeGuarantee({ keyForMs, findAfterMs }: Effect, isExclusive: boolean): string {
   const both = keyForMs !== undefined ? 'both sides use that key' : 'both sides may act, and that is then a question'
-  const apart = `While the network is cut, ${isExclusive ? 'one side acts' : both}.`
+  const partitioned = `While the network is cut, ${isExclusive ? 'one side acts' : both}.`
   if (keyForMs !== undefined) {
     const late = findAfterMs === undefined ? 'somebody has to decide' : 'the provider is asked first'
-    const until = keyForMs > longMs ? '' : ` for ${durationText(keyForMs)}; later, ${late}`
-    return `Once: after a crash the call is repeated under the same key. The provider recognises it${until}. ${apart}`
+    const until = keyForMs > unlimitedWindowMs ? '' : ` for ${durationText(keyForMs)}; later, ${late}`
+    return `Once: after a crash the call is repeated under the same key. The provider recognises it${until}. ${partitioned}`
   }
   if (findAfterMs !== undefined) {
     const after = findAfterMs === 0 ? 'at once' : `within ${durationText(findAfterMs)}`
-    return `Once: after a crash the provider is asked first, and shows ${after} what it did. ${apart}`
+    return `Once: after a crash the provider is asked first, and shows ${after} what it did. ${partitioned}`
   }
-  return `Once, or a question: after a crash nothing can tell whether it happened, so somebody decides. ${apart}`
+  return `Once, or a question: after a crash nothing can tell whether it happened, so somebody decides. ${partitioned}`
 }
 
-/** A key that is recognised for longer than this needs no date. */
-const longMs = 10 * 365 * 86_400_000
+/** An idempotency window longer than this is described as unlimited. */
+const unlimitedWindowMs = 10 * 365 * 86_400_000
 
-function says(phase: Phase, task: Task, place: Place | undefined): string {
+function describeState(phase: Phase, task: Task, scheduling: SchedulingState | undefined): string {
   if (phase.kind === 'done') return `${phase.by} ${task.settings.ask === undefined ? 'finished' : 'answered'} it`
   if (phase.kind === 'running') return `${phase.attempt.by} works on it, in attempt ${phase.attempt.fence}`
   if (phase.kind === 'dropped') {
@@ -270,28 +273,32 @@ function says(phase: Phase, task: Task, place: Place | undefined): string {
     const did = answer === 'undo' ? 'had it taken back' : 'dropped it'
     return `${by} ${did}${reason === undefined ? '' : `: ${reason}`}`
   }
-  const told = toldOf(task)
-  const before = told === undefined ? '' : `. ${ending(told)}`
-  if (phase.kind === 'asking') return asks(phase.question, task) + before
-  if (task.schedule !== undefined) return runs(task.schedule, place)
-  if (place?.state === 'blocked') return `It waits for ${place.missing ?? 'another task'}`
-  if (place?.why !== undefined) return `It cannot be taken: ${place.why}`
-  if (place?.state === 'waiting') return `It can be taken in ${durationText(place.waitMs)}${before}`
+  const attempt = mostRelevantAttempt(task)
+  const before = attempt === undefined ? '' : `. ${describeAttempt(attempt)}`
+  if (phase.kind === 'asking') return describeEscalation(phase.question, task) + before
+  if (task.schedule !== undefined) return describeSchedule(task.schedule, scheduling)
+  if (scheduling?.state === 'blocked') return `It waits for ${scheduling.missing ?? 'another task'}`
+  if (scheduling?.why !== undefined) return `It cannot be taken: ${scheduling.why}`
+  if (scheduling?.state === 'waiting') return `It can be taken in ${durationText(scheduling.waitMs)}${before}`
   return `It can be taken now${before}`
 }
 
-/** The attempt that tells most: the first that failed, because later errors may only follow from it. Of an effect it is the last one. */
-function toldOf({ attempts, decision, settings }: Task): Attempt | undefined {
-  const isTold = ({ fence, end }: Attempt): boolean => fence > (decision?.fence ?? 0) && end?.kind === 'failed'
-  return (settings.effect === undefined ? attempts.find(isTold) : undefined) ?? attempts.at(-1)
+/**
+ * Returns the most informative attempt: the first that failed, because later errors may be consequences of it. For an
+ * effect, returns the last attempt.
+ */
+function mostRelevantAttempt({ attempts, decision, settings }: Task): Attempt | undefined {
+  const isUndecidedFailure = ({ fence, end }: Attempt): boolean =>
+    fence > (decision?.fence ?? 0) && end?.kind === 'failed'
+  return (settings.effect === undefined ? attempts.find(isUndecidedFailure) : undefined) ?? attempts.at(-1)
 }
 
-function runs({ cron, timeZone }: Schedule, place: Place | undefined): string {
-  const next = place?.run === undefined ? '' : `, next at ${place.run}`
+function describeSchedule({ cron, timeZone }: Schedule, scheduling: SchedulingState | undefined): string {
+  const next = scheduling?.run === undefined ? '' : `, next at ${scheduling.run}`
   return `It runs at the times ${cron} in ${timeZone}${next}`
 }
 
-function asks({ why }: Question, task: Task): string {
+function describeEscalation({ why }: Escalation, task: Task): string {
   const { settings } = task
   switch (why) {
     case 'approve':
@@ -304,11 +311,11 @@ function asks({ why }: Question, task: Task): string {
       if (settings.effect === undefined) {
         return 'One side of a cut network finished it. The other side dropped it, and took its steps back. Answer keep, or undo to take back the rest'
       }
-      const things = receiptsOf(task)
-      if (things.length < 2) {
+      const receipts = receiptsOf(task)
+      if (receipts.length < 2) {
         return 'It happened, and perhaps twice: another attempt began at the same time, and nothing tells what it did. Look at the provider, then answer keep'
       }
-      return `It happened twice: ${things.join(' and ')}. Decide whether to keep both or to undo one`
+      return `It happened twice: ${receipts.join(' and ')}. Decide whether to keep both or to undo one`
     }
     case 'input':
       return 'Different inputs were written for it at the same time. Decide which one counts'
@@ -317,7 +324,7 @@ function asks({ why }: Question, task: Task): string {
   }
 }
 
-function ending({ fence, by, end, isLost }: Attempt): string {
+function describeAttempt({ fence, by, end, isLost }: Attempt): string {
   const who = `Attempt ${fence} by ${by}`
   if (end?.kind === 'done') return `${who} ended well`
   if (end?.kind === 'failed') return `${who} failed: ${end.error}`

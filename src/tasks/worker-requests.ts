@@ -1,24 +1,27 @@
-/** What a node decides for the workers that take tasks from it. The simulator does the same in the same order. */
+/**
+ * The decisions that a node makes on behalf of the workers that take its tasks. The simulator makes the same decisions
+ * in the same order.
+ */
 import { limits } from '../base/limits.ts'
-import { demand, endAttempt, providerKey, withoutUndefined, readTask } from './attempts.ts'
-import type { Begun, TaskEntry, RecordWriter } from './attempts.ts'
+import { applyRequirements, endAttempt, providerKey, withoutUndefined, readTask } from './attempts.ts'
+import type { StartedAttempt, TaskEntry, RecordWriter } from './attempts.ts'
 import { decideTask } from './decisions.ts'
 import type { Outcome, TakenTask } from './task-operations.ts'
-import { doubtsIn } from './phase.ts'
-import { idOfTask, type Attempt, type Ending, type Task } from './task.ts'
+import { inDoubtAttempts } from './phase.ts'
+import { idOfTask, type Attempt, type AttemptEnd, type Task } from './task.ts'
 import { attemptView } from './view.ts'
 import type { Effect } from './new-task.ts'
 
 /**
- * Distinguishes an attempt from others that begin at the same moment. Of those, the highest id holds the task: that of the node with the
- * lowest place.
+ * Returns the id suffix that distinguishes an attempt from concurrent ones. Among those, the highest id holds the task,
+ * and it belongs to the node with the lowest rendezvous rank.
  */
-export function uniqueName(place: number, run: string, count: number): string {
-  return `${String.fromCharCode(122 - place)}${run.slice(16, 22)}${count.toString(36)}`
+export function attemptIdSuffix(rank: number, run: string, count: number): string {
+  return `${String.fromCharCode(122 - rank)}${run.slice(16, 22)}${count.toString(36)}`
 }
 
-/** What the worker gets. */
-export function takenTask(space: string, key: string, begun: Begun): TakenTask {
+/** Builds the task as it is handed to the worker. */
+export function takenTask(space: string, key: string, begun: StartedAttempt): TakenTask {
   const { task, attempt, isDoubtful, isAccepted, hasWaited } = begun
   const id = idOfTask(key)
   const { effect, exclusive, approve, spend, undo } = task.settings
@@ -37,53 +40,59 @@ export function takenTask(space: string, key: string, begun: Begun): TakenTask {
 }
 
 /**
- * What a node waits for after the attempt is on its disk, because another one may have begun at the same moment: until the attempt of that
- * node would have arrived, or until the living nodes have this one. `isOfSystem`: all nodes want the task at the same moment.
+ * Selects what a node waits for once an attempt is on disk, in case another node began one concurrently: `arrival`
+ * waits until that node's attempt would have arrived, and `reach` until the live nodes have this one. All nodes compete
+ * for a system task at the same moment.
  */
-export function confirmation(
+export function confirmationMode(
   effect: Effect | undefined,
-  place: number,
-  isOfSystem: boolean,
+  rank: number,
+  isSystemTask: boolean,
 ): 'none' | 'arrival' | 'reach' {
-  if (isOfSystem) return 'reach'
-  if (effect === undefined) return place === 0 ? 'none' : 'arrival'
+  if (isSystemTask) return 'reach'
+  if (effect === undefined) return rank === 0 ? 'none' : 'arrival'
   return effect.keyForMs !== undefined ? 'none' : 'reach'
 }
 
-/** Ends the attempt. `isFirst`: what the worker writes with it belongs to the task. */
+/** Ends the attempt. If `isFirst` is true, the worker's accompanying writes belong to the task and are applied. */
 export function finishAttempt(
   entry: TaskEntry,
   id: string,
   outcome: Outcome,
   writer: RecordWriter,
-): { readonly end: Ending; readonly isFirst: boolean } {
+): { readonly end: AttemptEnd; readonly isFirst: boolean } {
   const before = readTask(entry)
   const end = endingOf(outcome, writer.nowMs, before?.settings.effect !== undefined)
   const isFirst = endAttempt(entry, id, end)
-  if (isFirst && 'settings' in outcome && outcome.settings !== undefined) demand(entry, outcome.settings)
+  if (isFirst && 'settings' in outcome && outcome.settings !== undefined) applyRequirements(entry, outcome.settings)
   if ('isUnknown' in outcome) entry.set({ attempts: { [id]: { asks: true } } })
-  // A workflow takes back its steps. A refusal proves nothing about an earlier call without an answer.
+  // A rejected workflow is cancelled, which compensates its steps. A rejection proves nothing about an earlier call
+  // that got no response.
   const isWorkflow = 'isNotDone' in outcome && outcome.isNotDone === true && (before?.steps.length ?? 0) > 0
-  if (isFirst && end.kind === 'failed' && (isWorkflow || (end.isForGood === true && !isDoubtful(readTask(entry))))) {
+  if (
+    isFirst &&
+    end.kind === 'failed' &&
+    (isWorkflow || (end.isForGood === true && !hasInDoubtAttempts(readTask(entry))))
+  ) {
     decideTask(entry, 'drop', writer, end.error)
   }
   return { end, isFirst }
 }
 
-function isDoubtful(task: Task | undefined): boolean {
-  return task !== undefined && doubtsIn(task).length > 0
+function hasInDoubtAttempts(task: Task | undefined): boolean {
+  return task !== undefined && inDoubtAttempts(task).length > 0
 }
 
-function endingOf(outcome: Outcome, at: number, isEffect: boolean): Ending {
+function endingOf(outcome: Outcome, at: number, isEffect: boolean): AttemptEnd {
   if ('result' in outcome) {
-    const { isFound: _onlyCounted, ...made } = outcome
-    return { kind: 'done', at, ...made }
+    const { isFound: _onlyCounted, ...success } = outcome
+    return { kind: 'done', at, ...success }
   }
   if ('laterMs' in outcome) {
     const { laterMs: waitMs, settings: _ofTask, error, ...rest } = outcome
-    return { kind: 'later', at, waitMs, ...rest, ...(error !== undefined && { error: shortened(error) }) }
+    return { kind: 'later', at, waitMs, ...rest, ...(error !== undefined && { error: truncateError(error) }) }
   }
-  const error = shortened(outcome.error ?? 'the worker could not tell')
+  const error = truncateError(outcome.error ?? 'the worker could not tell')
   const isForGood = 'isForGood' in outcome && outcome.isForGood === true
   const isProven = isForGood || ('isNotDone' in outcome && outcome.isNotDone === true)
   if (!isEffect || isProven) return { kind: 'failed', at, error, ...(isForGood && { isForGood }) }
@@ -95,11 +104,11 @@ function endingOf(outcome: Outcome, at: number, isEffect: boolean): Ending {
   }
 }
 
-function shortened(error: string): string {
+function truncateError(error: string): string {
   return error.slice(0, limits.reasonBytes).toWellFormed()
 }
 
-/** Whether the worker ended with an earlier run of this node. */
+/** Reports whether the attempt's worker exited with an earlier run of this node. */
 export function isOrphan({ life }: Attempt, run: string): boolean {
   return life !== undefined && life !== run && life.slice(0, 16) === run.slice(0, 16)
 }

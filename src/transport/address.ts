@@ -14,8 +14,8 @@ export interface WsAddress {
 const defaultPort = 7400
 
 export function parseWsAddress(text: string): WsAddress {
-  const fail = (what: string): never => {
-    throw new SkeinError('invalid_address', `${JSON.stringify(text.slice(0, 100))} is not a valid address: ${what}`, {
+  const fail = (reason: string): never => {
+    throw new SkeinError('invalid_address', `${JSON.stringify(text.slice(0, 100))} is not a valid address: ${reason}`, {
       address: text.slice(0, 100),
     })
   }

@@ -1,27 +1,28 @@
 /**
- * The handshake of a link. Both ends prove that they know a key of the fleet and that each owns its identity, and bind both proofs to
- * this connection. docs/internals/protocol.md specifies the bytes. The design is SIGMA-I (Krawczyk 2003): ephemeral Diffie-Hellman keys,
- * signatures over the transcript, and identities that are sent encrypted.
+ * The link handshake. Each end proves that it knows a fleet key and that it owns its identity, and binds both proofs to
+ * this connection. docs/internals/protocol.md specifies the bytes. The design is SIGMA-I (Krawczyk 2003): ephemeral
+ * Diffie-Hellman keys, signatures over the transcript, and encrypted identities.
  *
  *   dialler                                               listener
  *   version, ephemeral key, a tag for each fleet key  ->
  *                            <-  matching tag, ephemeral key, box(identity, signature)
  *   box(identity, signature)                          ->
  *
- * - A peer without a fleet key gets no answer, because the first message already proves one. Replaying that message only yields a box
- *   that its original sender alone can open.
- * - Traffic keys are derived from the fleet key and the ephemeral keys. Another member can therefore not read or forge the messages of
- *   two peers. Learning the fleet key later does not decrypt recorded traffic.
- * - Signatures cover both ephemeral keys, the roles and the channel (exported by TLS, if there is TLS). Traffic keys cover the whole
- *   transcript. So no part can be removed, inserted or relayed to another connection.
+ * - A peer without a fleet key gets no response, because the first message must already prove knowledge of one.
+ *   Replaying that message yields only a box that its original sender alone can open.
+ * - Traffic keys are derived from the fleet key and the ephemeral keys, so another member cannot read or forge the
+ *   messages between two peers. Learning the fleet key later does not decrypt recorded traffic (forward secrecy).
+ * - Signatures cover both ephemeral keys, the roles and the channel binding (exported by TLS, if present). Traffic keys
+ *   cover the whole transcript. No part can therefore be removed, inserted or relayed to another connection.
  *
- * There may be several fleet keys. The dialler sends a tag for each of its keys, and the listener chooses the first of its own keys that
- * matches one. Two nodes that share any key can connect. To replace a key without downtime, first give every node both keys, the new one
- * first. Then remove the old key from every node. The order of the nodes does not matter.
+ * There may be several fleet keys. The dialler sends a tag for each of its keys, and the listener chooses the first of
+ * its own keys that matches, so two nodes that share any key can connect. To rotate a key without downtime, first give
+ * every node both keys, the new one first, and then remove the old key from every node. The order of the nodes does not
+ * matter.
  *
  * This is a pure state machine. Ephemeral keys are passed in.
  */
-import { joined, toHex, utf8 } from '../base/bytes.ts'
+import { concatBytes, toHex, utf8 } from '../base/bytes.ts'
 import { limits } from '../base/limits.ts'
 import { primitives, type KeyPair } from './primitives.ts'
 import { nodeIdOf, type Identity } from './transport.ts'
@@ -33,7 +34,7 @@ interface HandshakeConfig {
   readonly identity: Identity
   /** Creates an X25519 key for this connection. Called once, and by a listener only after the peer has proven a fleet key. */
   fresh(): KeyPair
-  /** A value that only the two ends of this connection know. Empty without TLS. */
+  /** The channel binding: a value known only to the two ends of this connection. Empty without TLS. */
   readonly binding: Uint8Array
 }
 
@@ -63,12 +64,12 @@ function join(...parts: readonly (Uint8Array | string | number)[]): Uint8Array {
   const all = parts.map((part) =>
     typeof part === 'string' ? utf8(part) : typeof part === 'number' ? Uint8Array.of(part) : part,
   )
-  return joined(all)
+  return concatBytes(all)
 }
 
 type State =
   | { readonly kind: 'fresh' }
-  /** Waiting for that message: the listener for the first and third, the dialler for the second. */
+  /** Each state names the awaited message. The listener awaits the first and third, the dialler the second. */
   | { readonly kind: 'first' }
   | { readonly kind: 'second'; readonly transcript: Uint8Array; readonly fresh: KeyPair }
   | { readonly kind: 'third'; readonly transcript: Uint8Array; readonly secret: Secret }
@@ -81,11 +82,11 @@ interface Secret {
   readonly shared: Uint8Array
 }
 
-class Refusal extends Error {}
+class HandshakeRejection extends Error {}
 
 export class Handshake {
   readonly #config: HandshakeConfig
-  readonly #members: readonly Uint8Array[]
+  readonly #memberKeys: readonly Uint8Array[]
   /** A hash that identifies this connection. */
   readonly #channel: Uint8Array
   #state: State = { kind: 'fresh' }
@@ -93,27 +94,27 @@ export class Handshake {
   constructor(config: HandshakeConfig) {
     const { fleetKeys, binding } = config
     this.#config = config
-    // These keys prove that a node knows a fleet key, which has no other use.
-    this.#members = fleetKeys.map((key) => primitives.derive(key, utf8(label), utf8('member')))
+    // The derived keys serve only to prove that a node knows a fleet key.
+    this.#memberKeys = fleetKeys.map((key) => primitives.derive(key, utf8(label), utf8('member')))
     this.#channel = primitives.sha256(join(label, binding.length, binding))
   }
 
-  /** Call this once, first. The dialler then sends its first message. */
+  /** Starts the handshake. Call it once, before `handle`. The dialler then sends its first message. */
   start(): HandshakeOutput[] {
     if (this.#config.role === 'listener') {
       this.#state = { kind: 'first' }
       return []
     }
     const fresh = this.#config.fresh()
-    const head = join(version, this.#members.length, fresh.publicKey)
-    const bytes = join(head, ...this.#members.map((member) => this.#tag(member, head)))
+    const head = join(version, this.#memberKeys.length, fresh.publicKey)
+    const bytes = join(head, ...this.#memberKeys.map((member) => this.#tag(member, head)))
     this.#state = { kind: 'second', fresh, transcript: primitives.sha256(join(this.#channel, bytes)) }
     return [{ kind: 'send', bytes }]
   }
 
   handle(bytes: Uint8Array): HandshakeOutput[] {
     const state = this.#state
-    // After any error, the handshake stays over.
+    // Any error ends the handshake permanently.
     this.#state = { kind: 'over' }
     try {
       switch (state.kind) {
@@ -125,10 +126,10 @@ export class Handshake {
           return this.#third(bytes, state.transcript, state.secret)
         case 'fresh':
         case 'over':
-          throw new Refusal('an unexpected message')
+          throw new HandshakeRejection('an unexpected message')
       }
     } catch (error) {
-      if (!(error instanceof Refusal)) throw error
+      if (!(error instanceof HandshakeRejection)) throw error
       return [{ kind: 'refused', what: error.message }]
     }
   }
@@ -136,29 +137,30 @@ export class Handshake {
   #first(bytes: Uint8Array): HandshakeOutput[] {
     const count = bytes[1] ?? 0
     const tagsAt = 2 + keyBytes
-    if (bytes[0] !== version) throw new Refusal('an unknown version, or not a handshake')
+    if (bytes[0] !== version) throw new HandshakeRejection('an unknown version, or not a handshake')
     if (count < 1 || count > limits.fleetKeys || bytes.length !== tagsAt + count * tagBytes) {
-      throw new Refusal('an invalid first message')
+      throw new HandshakeRejection('an invalid first message')
     }
     const head = bytes.subarray(0, tagsAt)
     const theirs = bytes.subarray(2, tagsAt)
-    let known = -1
-    let offer = -1
-    // Compare all pairs, even after a match, so that the time reveals nothing. The loop runs backwards, so the first key wins.
-    for (let mine = this.#members.length - 1; mine >= 0; mine--) {
-      const tag = this.#tag(this.#members[mine] as Uint8Array, head)
+    let keyIndex = -1
+    let tagIndex = -1
+    // Compare all pairs, even after a match, so that timing reveals nothing. The loop runs backwards so that the first
+    // key wins.
+    for (let mine = this.#memberKeys.length - 1; mine >= 0; mine--) {
+      const tag = this.#tag(this.#memberKeys[mine] as Uint8Array, head)
       for (let at = 0; at < count; at++) {
         const from = tagsAt + at * tagBytes
         if (!primitives.equal(tag, bytes.subarray(from, from + tagBytes))) continue
-        known = mine
-        offer = at
+        keyIndex = mine
+        tagIndex = at
       }
     }
-    if (known === -1) throw new Refusal('it knows no fleet key of this node')
+    if (keyIndex === -1) throw new HandshakeRejection('it knows no fleet key of this node')
     const fresh = this.#config.fresh()
-    const secret = this.#secret(fresh, theirs, known)
+    const secret = this.#secret(fresh, theirs, keyIndex)
     const transcript = primitives.sha256(join(this.#channel, bytes))
-    const open = join(offer, fresh.publicKey)
+    const open = join(tagIndex, fresh.publicKey)
     const beforeBox = primitives.sha256(join(transcript, open))
     const box = this.#createProof('listener', secret, beforeBox)
     this.#state = { kind: 'third', transcript: primitives.sha256(join(beforeBox, box)), secret }
@@ -168,8 +170,8 @@ export class Handshake {
   #second(bytes: Uint8Array, transcript: Uint8Array, fresh: KeyPair): HandshakeOutput[] {
     const openBytes = 1 + keyBytes
     const fleetKey = bytes[0] ?? 255
-    if (bytes.length !== openBytes + boxBytes || fleetKey >= this.#members.length) {
-      throw new Refusal('an invalid second message')
+    if (bytes.length !== openBytes + boxBytes || fleetKey >= this.#memberKeys.length) {
+      throw new HandshakeRejection('an invalid second message')
     }
     const secret = this.#secret(fresh, bytes.subarray(1, openBytes), fleetKey)
     const beforeBox = primitives.sha256(join(transcript, bytes.subarray(0, openBytes)))
@@ -182,7 +184,7 @@ export class Handshake {
   }
 
   #third(bytes: Uint8Array, transcript: Uint8Array, secret: Secret): HandshakeOutput[] {
-    if (bytes.length !== boxBytes) throw new Refusal('an invalid third message')
+    if (bytes.length !== boxBytes) throw new HandshakeRejection('an invalid third message')
     const publicKey = this.#checkProof('dialler', secret, transcript, bytes)
     return [this.#accepted(publicKey, secret, primitives.sha256(join(transcript, bytes)))]
   }
@@ -207,8 +209,8 @@ export class Handshake {
 
   #secret(fresh: KeyPair, theirs: Uint8Array, fleetKey: number): Secret {
     const shared = primitives.agree(fresh.privateKey, theirs)
-    if (shared === undefined) throw new Refusal('a weak ephemeral key')
-    return { fleetKey, member: this.#members[fleetKey] as Uint8Array, shared }
+    if (shared === undefined) throw new HandshakeRejection('a weak ephemeral key')
+    return { fleetKey, member: this.#memberKeys[fleetKey] as Uint8Array, shared }
   }
 
   #key({ shared, member }: Secret, purpose: string, transcript: Uint8Array): Uint8Array {
@@ -228,10 +230,10 @@ export class Handshake {
 
   #checkProof(role: 'dialler' | 'listener', secret: Secret, transcript: Uint8Array, box: Uint8Array): Uint8Array {
     const plain = primitives.unbox(this.#key(secret, `${role} proof`, transcript), box, transcript)
-    if (plain?.length !== keyBytes + signatureBytes) throw new Refusal('its proof cannot be decrypted')
+    if (plain?.length !== keyBytes + signatureBytes) throw new HandshakeRejection('its proof cannot be decrypted')
     const publicKey = Uint8Array.from(plain.subarray(0, keyBytes))
     if (!primitives.verify(publicKey, join(label, role, transcript, publicKey), plain.subarray(keyBytes))) {
-      throw new Refusal(`it does not own the key ${toHex(publicKey)}`)
+      throw new HandshakeRejection(`it does not own the key ${toHex(publicKey)}`)
     }
     return publicKey
   }

@@ -1,8 +1,9 @@
 /**
- * Limits on incoming connections. A peer is a stranger until it has completed the handshake. Strangers and known peers are counted
- * separately, in total and for each remote address. So strangers cannot take up the places of members, however many they are.
+ * Limits on incoming connections. Connections that have not completed the handshake (`strangers`) are counted
+ * separately from authenticated ones, both in total and per remote address. No number of unauthenticated connections
+ * can therefore take the slots of members.
  */
-import type { RefusalReason } from './transport.ts'
+import type { ConnectionRejectionReason } from './transport.ts'
 
 /** The parts of a socket that identify it and can close it. */
 export interface IncomingSocket {
@@ -13,7 +14,7 @@ export interface IncomingSocket {
   destroy(): unknown
 }
 
-export interface IncomingBounds {
+export interface IncomingLimits {
   readonly linksIn: number
   readonly linksInPerAddress: number
   readonly strangers: number
@@ -26,7 +27,7 @@ interface Connection {
   readonly from: string
   readonly timer: NodeJS.Timeout
   isKnown: boolean
-  /** Each refused stranger is reported once. */
+  /** Ensures that a rejected connection is reported only once. */
   isReported: boolean
 }
 
@@ -48,29 +49,32 @@ class Counts {
 }
 
 export class IncomingConnections {
-  readonly #bounds: IncomingBounds
-  readonly #report: (remote: string, reason: RefusalReason, what: string) => void
-  /** By remote address and port, which a TLS socket shares with the plain socket below it. */
+  readonly #limits: IncomingLimits
+  readonly #report: (remote: string, reason: ConnectionRejectionReason, message: string) => void
+  /** Keyed by remote address and port, which a TLS socket shares with its underlying socket. */
   readonly #connections = new Map<string, Connection>()
-  readonly #strangers = new Counts()
-  readonly #known = new Counts()
+  readonly #unauthenticated = new Counts()
+  readonly #authenticated = new Counts()
 
-  constructor(bounds: IncomingBounds, report: (remote: string, reason: RefusalReason, what: string) => void) {
-    this.#bounds = bounds
+  constructor(
+    bounds: IncomingLimits,
+    report: (remote: string, reason: ConnectionRejectionReason, message: string) => void,
+  ) {
+    this.#limits = bounds
     this.#report = report
   }
 
-  /** Registers a new socket. Destroys it if there are too many strangers. */
+  /** Registers a new socket. Destroys it if there are too many unauthenticated connections. */
   add(socket: IncomingSocket): void {
     const { remoteAddress: from, remotePort } = socket
     if (from === undefined || remotePort === undefined) return void socket.destroy()
-    const { strangers, strangersPerAddress, handshakeMs } = this.#bounds
-    const isFull = this.#strangers.total >= strangers || this.#strangers.of(from) >= strangersPerAddress
+    const { strangers, strangersPerAddress, handshakeMs } = this.#limits
+    const isFull = this.#unauthenticated.total >= strangers || this.#unauthenticated.of(from) >= strangersPerAddress
     if (isFull) {
       this.#report(
         from,
         'full',
-        `${this.#strangers.of(from)} strangers from this address, ${this.#strangers.total} in total`,
+        `${this.#unauthenticated.of(from)} strangers from this address, ${this.#unauthenticated.total} in total`,
       )
       return void socket.destroy()
     }
@@ -78,40 +82,47 @@ export class IncomingConnections {
     const timer = setTimeout(() => this.refuse(socket, 'slow', `no proof within ${handshakeMs} ms`), handshakeMs)
     const connection: Connection = { socket, from, timer, isKnown: false, isReported: false }
     this.#connections.set(key, connection)
-    this.#strangers.add(from, 1)
+    this.#unauthenticated.add(from, 1)
     socket.once('close', () => {
       clearTimeout(timer)
       this.#connections.delete(key)
       if (!connection.isKnown && !connection.isReported) this.#report(from, 'gone', 'it disconnected before its proof')
-      const counts = connection.isKnown ? this.#known : this.#strangers
+      const counts = connection.isKnown ? this.#authenticated : this.#unauthenticated
       counts.add(from, -1)
     })
   }
 
-  /** Registers the peer as known, after its handshake. Returns false, and destroys the socket, if there are too many known peers. */
+  /**
+   * Marks the connection as authenticated after its handshake. Returns false, and destroys the socket, if there are too
+   * many authenticated connections.
+   */
   admit(socket: IncomingSocket): boolean {
-    const connection = this.#of(socket)
+    const connection = this.#connectionOf(socket)
     if (connection === undefined || connection.isKnown) return false
     const { from } = connection
-    const { linksIn, linksInPerAddress } = this.#bounds
-    if (this.#known.total >= linksIn || this.#known.of(from) >= linksInPerAddress) {
-      this.refuse(socket, 'full', `${this.#known.of(from)} links from this address, ${this.#known.total} in total`)
+    const { linksIn, linksInPerAddress } = this.#limits
+    if (this.#authenticated.total >= linksIn || this.#authenticated.of(from) >= linksInPerAddress) {
+      this.refuse(
+        socket,
+        'full',
+        `${this.#authenticated.of(from)} links from this address, ${this.#authenticated.total} in total`,
+      )
       return false
     }
     clearTimeout(connection.timer)
     connection.isKnown = true
-    this.#strangers.add(from, -1)
-    this.#known.add(from, 1)
+    this.#unauthenticated.add(from, -1)
+    this.#authenticated.add(from, 1)
     return true
   }
 
-  /** Closes the connection without telling the stranger why. */
-  refuse(socket: IncomingSocket, reason: RefusalReason, what: string): void {
-    const connection = this.#of(socket)
+  /** Closes an unauthenticated connection without giving the peer a reason. */
+  refuse(socket: IncomingSocket, reason: ConnectionRejectionReason, message: string): void {
+    const connection = this.#connectionOf(socket)
     if (connection?.isKnown === true) return
     if (connection?.isReported === false) {
       connection.isReported = true
-      this.#report(connection.from, reason, what)
+      this.#report(connection.from, reason, message)
     }
     socket.destroy()
     connection?.socket.destroy()
@@ -125,7 +136,7 @@ export class IncomingConnections {
     }
   }
 
-  #of({ remoteAddress, remotePort }: IncomingSocket): Connection | undefined {
+  #connectionOf({ remoteAddress, remotePort }: IncomingSocket): Connection | undefined {
     return this.#connections.get(`${remoteAddress} ${remotePort}`)
   }
 }

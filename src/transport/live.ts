@@ -1,33 +1,36 @@
-/** The established connections of a transport. Checks them regularly, and closes them all within a time limit. */
+/**
+ * Tracks the established connections of a transport. Runs their periodic keepalive checks, and closes them all within a
+ * deadline.
+ */
 interface LiveConnection {
   check(nowMs: number, lateMs: number): void
   close(): void
   destroy(): void
 }
 
-export interface LiveBounds {
-  /** The interval at which connections are checked. One that was silent since the last check gets a ping. */
+export interface LiveConnectionOptions {
+  /** The keepalive interval. A connection that has been idle since the last check is pinged. */
   readonly checkEveryMs: number
-  /** The time that a connection has to close normally. */
+  /** The time allowed for a graceful close. */
   readonly closeMs: number
 }
 
 export class LiveConnections<C extends LiveConnection> {
-  readonly #bounds: LiveBounds
+  readonly #options: LiveConnectionOptions
   readonly #all = new Set<C>()
   /** Undefined while there are no connections. */
   #timer: NodeJS.Timeout | undefined
   #checkedMs = 0
 
-  constructor(bounds: LiveBounds) {
-    this.#bounds = bounds
+  constructor(bounds: LiveConnectionOptions) {
+    this.#options = bounds
   }
 
   add(connection: C): void {
     this.#all.add(connection)
     if (this.#timer !== undefined) return
     this.#checkedMs = performance.now()
-    this.#timer = setInterval(() => this.#check(), this.#bounds.checkEveryMs).unref()
+    this.#timer = setInterval(() => this.#check(), this.#options.checkEveryMs).unref()
   }
 
   delete(connection: C): void {
@@ -36,22 +39,22 @@ export class LiveConnections<C extends LiveConnection> {
 
   #check(): void {
     const nowMs = performance.now()
-    const lateMs = Math.max(nowMs - this.#checkedMs - this.#bounds.checkEveryMs, 0)
+    const lateMs = Math.max(nowMs - this.#checkedMs - this.#options.checkEveryMs, 0)
     this.#checkedMs = nowMs
     for (const connection of this.#all) connection.check(nowMs, lateMs)
-    if (this.#all.size === 0) this.#rest()
+    if (this.#all.size === 0) this.#stopTimer()
   }
 
-  #rest(): void {
+  #stopTimer(): void {
     clearInterval(this.#timer)
     this.#timer = undefined
   }
 
   async close(): Promise<void> {
-    this.#rest()
+    this.#stopTimer()
     for (const connection of this.#all) connection.close()
     // Each closes within `closeMs`. Wait a little longer, then destroy the rest.
-    const endMs = performance.now() + this.#bounds.closeMs + 500
+    const endMs = performance.now() + this.#options.closeMs + 500
     while (this.#all.size > 0 && performance.now() < endMs) await new Promise((resolve) => setTimeout(resolve, 5))
     for (const connection of this.#all) connection.destroy()
   }

@@ -24,8 +24,8 @@ const form = new RegExp(
 )
 
 export function parseMultiaddress(text: string): Multiaddress {
-  const fail = (what: string): never => {
-    throw new SkeinError('invalid_address', `${JSON.stringify(text.slice(0, 100))} is not a valid address: ${what}`, {
+  const fail = (reason: string): never => {
+    throw new SkeinError('invalid_address', `${JSON.stringify(text.slice(0, 100))} is not a valid address: ${reason}`, {
       address: text.slice(0, 100),
     })
   }

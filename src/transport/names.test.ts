@@ -2,7 +2,7 @@
 import type { LookupAddress } from 'node:dns'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { authority, certificateOf } from '../../test/support/transport/certificates.test-kit.ts'
-import { withNames } from './names.ts'
+import { withDnsAddresses } from './names.ts'
 import type { Connection, ConnectionHandlers } from './transport.ts'
 import { openWsTransport } from './ws.ts'
 
@@ -33,7 +33,7 @@ test('dialling a name resolves it and connects to one of its nodes', async () =>
     accepted++
     return nothing
   })
-  const client = withNames(openWsTransport(), 'ws')
+  const client = withDnsAddresses(openWsTransport(), 'ws')
   onTestFinished(() => client.close())
   const port = new URL(server.addresses[0] ?? '').port
   const address = `dns:127.0.0.1:${port}`
@@ -45,7 +45,7 @@ test('dialling a name resolves it and connects to one of its nodes', async () =>
 })
 
 test('an unknown or invalid name is refused with a code', async () => {
-  const client = withNames(openWsTransport(), 'ws')
+  const client = withDnsAddresses(openWsTransport(), 'ws')
   onTestFinished(() => client.close())
   const signal = new AbortController().signal
   expect(await codeOf(client.dial('dns:nobody.invalid:7400', () => nothing, signal))).toBe('peer_unreachable')
@@ -64,7 +64,7 @@ test('over TLS, each node behind a name can be reached with a certificate for th
     await server.listen(() => (accepted.add(host), nothing))
     port = new URL(server.addresses[0] ?? '').port
   }
-  const client = withNames(openWsTransport({ tls }), 'wss')
+  const client = withDnsAddresses(openWsTransport({ tls }), 'wss')
   onTestFinished(() => client.close())
   for (let times = 0; times < 30; times++) {
     await client.dial(`dns:localhost:${port}`, () => nothing, new AbortController().signal)

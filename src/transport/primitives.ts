@@ -47,7 +47,10 @@ export const primitives = {
   /** HKDF with SHA-256, to 32 bytes. */
   derive: (secret: Uint8Array, salt: Uint8Array, info: Uint8Array): Uint8Array =>
     new Uint8Array(hkdfSync('sha256', secret, salt, info, 32)),
-  /** X25519. Returns undefined for a public key that gives the same secret with every private key. */
+  /**
+   * X25519 key agreement. Returns undefined for a low-order public key, which yields the same secret with every private
+   * key.
+   */
   agree(privateKey: Uint8Array, publicKey: Uint8Array): Uint8Array | undefined {
     try {
       const shared = diffieHellman({
@@ -56,7 +59,7 @@ export const primitives = {
       })
       return shared.some((byte) => byte !== 0) ? shared : undefined
     } catch {
-      // OpenSSL refuses a public key of low order.
+      // OpenSSL rejects low-order public keys.
       return undefined
     }
   },
@@ -116,7 +119,7 @@ export function sealsOf(sendKey: Uint8Array, receiveKey: Uint8Array): Seals {
   const receiving = { key: createSecretKey(receiveKey), nonce: Buffer.alloc(12), count: 0 }
   return {
     seal(bytes) {
-      const cipher = createCipheriv(algorithm, sending.key, next(sending), { authTagLength: sealTagBytes })
+      const cipher = createCipheriv(algorithm, sending.key, nextNonce(sending), { authTagLength: sealTagBytes })
       const sealed = new Uint8Array(bytes.length + sealTagBytes)
       sealed.set(cipher.update(bytes))
       cipher.final()
@@ -126,7 +129,7 @@ export function sealsOf(sendKey: Uint8Array, receiveKey: Uint8Array): Seals {
     open(sealed) {
       const length = sealed.length - sealTagBytes
       if (length < 0) return undefined
-      const decipher = createDecipheriv(algorithm, receiving.key, next(receiving), { authTagLength: sealTagBytes })
+      const decipher = createDecipheriv(algorithm, receiving.key, nextNonce(receiving), { authTagLength: sealTagBytes })
       decipher.setAuthTag(sealed.subarray(length))
       const plain = decipher.update(sealed.subarray(0, length))
       try {
@@ -139,8 +142,8 @@ export function sealsOf(sendKey: Uint8Array, receiveKey: Uint8Array): Seals {
   }
 }
 
-/** The counter lasts for 285 years at a million messages per second. */
-function next(direction: { readonly nonce: Buffer; count: number }): Buffer {
+/** Returns the next nonce. The counter lasts for 285 years at a million messages per second. */
+function nextNonce(direction: { readonly nonce: Buffer; count: number }): Buffer {
   const { nonce, count } = direction
   assert(Number.isSafeInteger(count), 'a connection has sent 2^53 messages')
   nonce.writeUInt32BE(Math.floor(count / 2 ** 32), 4)

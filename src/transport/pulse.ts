@@ -1,9 +1,9 @@
 /**
- * Detects peers that have disappeared. A regular check of each link sends pings, and reports the peer as lost if no data moves in
- * either direction. This code has no socket: byte counts are its input.
+ * Keepalive and dead-peer detection for one connection. A periodic check sends pings, and reports the peer as lost if
+ * no data moves in either direction. It uses no socket: its inputs are byte counts.
  */
 
-export interface PulseSettings {
+export interface KeepaliveSettings {
   /** If no data moves for this long, the peer is lost. */
   readonly silentMs: number
   /** If data arrives but no complete message for this long, the peer is lost. The largest message takes this long at 9 KB/s. */
@@ -13,17 +13,17 @@ export interface PulseSettings {
 export interface LinkTotals {
   readonly readBytes: number
   readonly leftBytes: number
-  /** Whether data waits for the peer to read. */
+  /** Whether outgoing data is queued, waiting for the peer to read. */
   readonly isWaiting: boolean
 }
 
-type PulseOutput =
+type KeepaliveOutput =
   | { readonly kind: 'fine' }
   | { readonly kind: 'ping' }
   | { readonly kind: 'lost'; readonly what: string }
 
-export class Pulse {
-  readonly #settings: PulseSettings
+export class Keepalive {
+  readonly #settings: KeepaliveSettings
   /** The state at the last check. */
   #isHeard = true
   #isPinged = false
@@ -33,26 +33,27 @@ export class Pulse {
   #leftBytes = 0
   #wasWaiting = false
 
-  constructor(settings: PulseSettings, nowMs: number) {
+  constructor(settings: KeepaliveSettings, nowMs: number) {
     this.#settings = settings
     this.#heardMs = nowMs
     this.#movedMs = nowMs
   }
 
-  /** A complete message, a ping or a pong has arrived. */
+  /** Records the arrival of a complete message, a ping or a pong. */
   heard(): void {
     this.#isHeard = true
   }
 
   /**
-   * `lateMs` is the delay of this check itself. After a stall of this process, data may have arrived that was not read yet, so the
-   * deadlines move by the delay.
+   * Runs the periodic check. `lateMs` is how late the check itself is. After this process has stalled, data may have
+   * arrived that it has not read yet, so the deadlines are extended by that delay.
    */
-  check({ readBytes, leftBytes, isWaiting }: LinkTotals, nowMs: number, lateMs: number): PulseOutput {
+  check({ readBytes, leftBytes, isWaiting }: LinkTotals, nowMs: number, lateMs: number): KeepaliveOutput {
     const { silentMs, stalledMs } = this.#settings
     this.#movedMs += lateMs
     this.#heardMs += lateMs
-    // Sent bytes prove that the peer reads only if data was waiting. Otherwise they may just be in the system's buffers.
+    // Sent bytes prove that the peer is reading only if data was queued. Otherwise they may merely be in the kernel's
+    // buffers.
     if (readBytes !== this.#readBytes || (this.#wasWaiting && leftBytes > this.#leftBytes)) this.#movedMs = nowMs
     this.#readBytes = readBytes
     this.#leftBytes = leftBytes

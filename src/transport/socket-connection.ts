@@ -1,14 +1,14 @@
-/** The common part of connections over ws and libp2p: their state, their limits, and how they end. */
+/** The base class of WebSocket and libp2p connections: their state, limits and shutdown. */
 import { assert } from '../base/assert.ts'
 import { SkeinError, type ErrorCode } from '../base/errors.ts'
-import { Pulse, type LinkTotals } from './pulse.ts'
-import type { SocketBounds } from './socket-transport.ts'
+import { Keepalive, type LinkTotals } from './pulse.ts'
+import type { SocketLimits } from './socket-transport.ts'
 import type { Connection, ConnectionHandlers, TransportEvent } from './transport.ts'
 
 export interface SocketParts {
   readonly remote: string
   readonly node: string | undefined
-  readonly bounds: SocketBounds
+  readonly bounds: SocketLimits
   readonly tell: (event: TransportEvent) => void
   /** Called when the socket has closed. */
   ended(): void
@@ -17,14 +17,14 @@ export interface SocketParts {
 export abstract class SocketConnection<Parts extends SocketParts> implements Connection {
   readonly node: string | undefined
   protected readonly parts: Parts
-  protected readonly pulse: Pulse
+  protected readonly pulse: Keepalive
   protected handlers: ConnectionHandlers | undefined
   protected state: 'open' | 'closing' | 'closed' = 'open'
 
   constructor(parts: Parts) {
     this.parts = parts
     this.node = parts.node
-    this.pulse = new Pulse(parts.bounds, performance.now())
+    this.pulse = new Keepalive(parts.bounds, performance.now())
   }
 
   /** Call this once, as soon as the handlers are known. */
@@ -38,7 +38,7 @@ export abstract class SocketConnection<Parts extends SocketParts> implements Con
   /** Closes the connection after everything has been sent. */
   protected abstract finish(): void
   /** Ends the connection at once and drops unsent data. */
-  protected abstract abort(why: string, cause?: unknown): void
+  protected abstract abort(reason: string, cause?: unknown): void
 
   send(bytes: Uint8Array): boolean {
     if (this.state !== 'open') return false
@@ -63,7 +63,7 @@ export abstract class SocketConnection<Parts extends SocketParts> implements Con
     this.abort('closed')
   }
 
-  /** Regular check for a lost peer. */
+  /** Runs the periodic keepalive check. */
   check(nowMs: number, lateMs: number): void {
     if (this.state !== 'open') return
     const output = this.pulse.check(this.totals, nowMs, lateMs)
@@ -79,7 +79,10 @@ export abstract class SocketConnection<Parts extends SocketParts> implements Con
     this.abort(what, cause)
   }
 
-  /** Calls `closed` later, because the caller may still be in `send`. It is not called if the caller closes meanwhile. */
+  /**
+   * Marks the connection closed. The `closed` handler runs on the next tick, because the caller may still be in `send`,
+   * and is skipped if the caller closes first.
+   */
   protected end(error: SkeinError | undefined): void {
     this.state = 'closed'
     process.nextTick(() => {

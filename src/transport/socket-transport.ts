@@ -1,19 +1,22 @@
-/** The common part of the transports ws and libp2p: their limits, the access without a fleet key, and how they close. */
+/**
+ * The base class of the WebSocket and libp2p transports: their limits, the loopback-only rule without a fleet key, and
+ * shutdown.
+ */
 import { assert } from '../base/assert.ts'
 import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
-import { IncomingConnections, type IncomingBounds } from './incoming.ts'
-import { LiveConnections, type LiveBounds } from './live.ts'
-import type { PulseSettings } from './pulse.ts'
+import { IncomingConnections, type IncomingLimits } from './incoming.ts'
+import { LiveConnections, type LiveConnectionOptions } from './live.ts'
+import type { KeepaliveSettings } from './pulse.ts'
 import type { SocketConnection, SocketParts } from './socket-connection.ts'
-import type { Opened, RefusalReason, TransportEvent } from './transport.ts'
+import type { Opened, ConnectionRejectionReason, TransportEvent } from './transport.ts'
 
-export interface SocketBounds extends IncomingBounds, LiveBounds, PulseSettings {
+export interface SocketLimits extends IncomingLimits, LiveConnectionOptions, KeepaliveSettings {
   readonly messageBytes: number
   readonly waitingBytes: number
 }
 
-const standardBounds: SocketBounds = {
+const defaultLimits: SocketLimits = {
   messageBytes: limits.packetBytes,
   waitingBytes: limits.linkWaitingBytes,
   linksIn: limits.linksIn,
@@ -21,7 +24,7 @@ const standardBounds: SocketBounds = {
   strangers: limits.strangers,
   strangersPerAddress: limits.strangersPerAddress,
   handshakeMs: limits.handshakeMs,
-  // A guess. Three checks fit into `silentMs`, so that one lost segment does not end a link.
+  // Untuned. Three checks fit into `silentMs`, so that one lost segment does not end a link.
   checkEveryMs: 5_000,
   silentMs: 15_000,
   stalledMs: 120_000,
@@ -30,14 +33,14 @@ const standardBounds: SocketBounds = {
 
 export interface SocketOptions {
   /** Overrides limits.ts, for tests. */
-  readonly bounds?: Partial<SocketBounds>
+  readonly bounds?: Partial<SocketLimits>
   readonly tell?: (event: TransportEvent) => void
 }
 
 export abstract class SocketTransport {
   addresses: readonly string[] = []
   bound: readonly string[] | undefined = undefined
-  protected readonly bounds: SocketBounds
+  protected readonly bounds: SocketLimits
   protected readonly incoming: IncomingConnections
   protected readonly connections: LiveConnections<SocketConnection<SocketParts>>
   protected readonly hasFleetKey: boolean
@@ -48,7 +51,7 @@ export abstract class SocketTransport {
     for (const { length } of fleetKeys) assert(length === 32, 'a fleet key has 32 bytes')
     assert(fleetKeys.length <= limits.fleetKeys, 'the number of fleet keys is within the limit')
     this.hasFleetKey = fleetKeys.length > 0
-    this.bounds = { ...standardBounds, ...bounds }
+    this.bounds = { ...defaultLimits, ...bounds }
     this.connections = new LiveConnections(this.bounds)
     this.incoming = new IncomingConnections(this.bounds, (...refusal) => this.refused('in', ...refusal))
     this.#tell = (event) => tell?.(event)
@@ -71,7 +74,7 @@ export abstract class SocketTransport {
     )
   }
 
-  protected refused(direction: 'in' | 'out', remote: string, reason: RefusalReason, what: string): void {
+  protected refused(direction: 'in' | 'out', remote: string, reason: ConnectionRejectionReason, what: string): void {
     this.#tell({ kind: 'refused', direction, remote, reason, what })
   }
 

@@ -1,16 +1,17 @@
 /**
- * The contract between a node and the network: a transport carries complete messages, in order, in both directions, until the
- * connection ends. The adapters are ws.ts and libp2p.ts. Any adapter must pass transport.suite.ts.
+ * The contract between a node and the network: a transport carries complete messages, in order, in both directions,
+ * until the connection ends. The adapters are ws.ts and libp2p.ts. Every adapter must pass transport.suite.ts.
  *
  * Every adapter guarantees:
- * - A message arrives complete, once, and after all earlier ones, or the connection has ended.
+ * - A message arrives complete, exactly once and after all earlier ones, unless the connection ends.
  * - `dial` makes one attempt. machine/links.ts decides when to retry.
- * - The data that waits for a peer is limited. A peer that does not read loses its connection, without affecting others.
- * - A peer that disappears is detected within a limited time, and so is one that never completes its handshake.
- * - Invalid data from a peer never throws. It ends that connection with an error code, and is reported to `tell`.
+ * - The send buffer of each peer is bounded. A peer that does not read loses its connection, without affecting others.
+ * - A peer that disappears, or never completes its handshake, is detected within a bounded time.
+ * - Invalid data from a peer never causes an exception. It ends that connection with an error code, and is reported to
+ *   `tell`.
  *
- * The driver is responsible for the meaning of messages, for keeping one connection for each pair of nodes, for reconnecting, and for
- * telling a peer why it is refused.
+ * The driver is responsible for interpreting messages, for keeping one connection per pair of nodes, for reconnecting,
+ * and for telling a peer why it is rejected.
  */
 import { createHash } from 'node:crypto'
 import { toHex } from '../base/bytes.ts'
@@ -18,12 +19,12 @@ import type { SkeinError } from '../base/errors.ts'
 
 export interface Connection {
   /**
-   * Queues one message. Messages of one turn of the event loop are sent together at its end; the first may leave at once. Returns
-   * false if too much data waits; `drained` is called when all of it has left. Do not change the bytes afterwards. After the
-   * connection has ended, this does nothing.
+   * Queues one message. Messages queued in one turn of the event loop are sent together at its end, although the first
+   * may be sent at once. Returns false to signal backpressure; `drained` is called once the queue is empty. The caller
+   * must not modify the bytes afterwards. Does nothing after the connection has ended.
    */
   send(bytes: Uint8Array): boolean
-  /** Bytes that have not left yet. */
+  /** The number of bytes queued and not yet sent. */
   readonly waitingBytes: number
   /** Ends the connection. Earlier messages are still sent if possible, for a limited time. No handler is called afterwards. */
   close(): void
@@ -43,10 +44,10 @@ export interface ConnectionHandlers {
 /** Called with each new connection. */
 export type Opened = (connection: Connection) => ConnectionHandlers
 
-/** A bucket that takes the place of a peer. */
+/** The status of a bucket that acts as a peer. */
 export interface BucketStatus {
   readonly name: string
-  /** Requests to the store since the start of the node. They cost money. */
+  /** Requests to the object store since the node started. Each costs money. */
   readonly requests: number
   /** When this node learned of the latest snapshot. */
   readonly snapshotMs?: number
@@ -73,15 +74,15 @@ export interface Transport extends AsyncDisposable {
   close(): Promise<void>
 }
 
-/** Events for metrics and the local log. Peers that have not proven themselves never learn these details. */
+/** Events for metrics and the local log. These details are never disclosed to unauthenticated peers. */
 export type TransportEvent =
   /** A connection could not be established. */
   | {
       readonly kind: 'refused'
       readonly direction: 'in' | 'out'
       readonly remote: string
-      /** One of a few reasons, for counting. */
-      readonly reason: RefusalReason
+      /** A low-cardinality reason, for metrics. */
+      readonly reason: ConnectionRejectionReason
       readonly what: string
     }
   /** An established connection ended with an error. */
@@ -93,7 +94,7 @@ export type TransportEvent =
       readonly what: string
     }
 
-export type RefusalReason =
+export type ConnectionRejectionReason =
   /** Too many connections, in total or from that address. */
   | 'full'
   /** A timeout. */

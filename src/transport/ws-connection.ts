@@ -1,6 +1,6 @@
 /**
- * An established WebSocket as a `Connection`. All messages of one turn of the event loop leave in one write. pulse.ts detects peers that
- * have disappeared.
+ * Wraps an established WebSocket as a `Connection`. All messages of one turn of the event loop are sent in one write.
+ * pulse.ts detects dead peers.
  */
 import type { Socket } from 'node:net'
 import type { WebSocket } from 'ws'
@@ -18,12 +18,12 @@ interface WsParts extends SocketParts {
 }
 
 /** Close codes of RFC 6455 for a normal end: done, going away, or no code. */
-const inOrder: ReadonlySet<number> = new Set([1000, 1001, 1005])
+const normalCloseCodes: ReadonlySet<number> = new Set([1000, 1001, 1005])
 
-/** From this size on, copying a message costs more than it saves. A guess. */
-const shortBytes = 4_096
+/** From this size on, copying a message costs more than it saves. Untuned. */
+const copyThresholdBytes = 4_096
 
-/** A final binary frame (RFC 6455, 5.2). Its mask is zero and changes nothing; ws.ts says why. */
+/** Builds a final binary frame (RFC 6455, 5.2). Its mask is zero and has no effect; ws.ts explains why. */
 function frameOf(payload: Uint8Array, isMasked: boolean): Uint8Array {
   const { length } = payload
   const isLong = length > 125
@@ -94,7 +94,7 @@ export class WsConnection extends SocketConnection<WsParts> {
    */
   #write(payload: Uint8Array): void {
     const { web, socket, isMasked } = this.parts
-    if (payload.length >= shortBytes) web.send(payload)
+    if (payload.length >= copyThresholdBytes) web.send(payload)
     else if (web.readyState === web.OPEN) socket.write(frameOf(payload, isMasked))
   }
 
@@ -102,8 +102,8 @@ export class WsConnection extends SocketConnection<WsParts> {
     this.parts.web.close(1000)
   }
 
-  protected abort(_why: string, cause?: unknown): void {
-    // After a protocol error, the library has queued a close frame that says so. Let it leave.
+  protected abort(_reason: string, cause?: unknown): void {
+    // After a protocol error, the library has queued a close frame that reports it. Let that frame be sent.
     if (cause === undefined) this.parts.web.terminate()
   }
 
@@ -119,7 +119,7 @@ export class WsConnection extends SocketConnection<WsParts> {
   #closed(closeCode: number): void {
     this.parts.ended()
     if (this.state !== 'open') return
-    if (inOrder.has(closeCode)) this.end(undefined)
+    if (normalCloseCodes.has(closeCode)) this.end(undefined)
     else if (closeCode === 1006)
       this.fail('peer_lost', 'it disconnected without a close frame', undefined, { closeCode })
     else this.fail('peer_protocol', `it closed with code ${closeCode}`, undefined, { closeCode })

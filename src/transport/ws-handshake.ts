@@ -26,44 +26,48 @@ export function proveOverWs(
   role: 'dialler' | 'listener',
   { fleetKeys, identity }: { readonly fleetKeys: readonly Uint8Array[]; readonly identity: Identity },
   proven: (established: Established) => void,
-  refused: (what: string) => void,
+  refused: (reason: string) => void,
 ): void {
   const binding = bindingOf(socket)
   const machine = new Handshake({ role, fleetKeys, identity, fresh: freshKeyPair, binding })
   const readBefore = socket.bytesRead
   let isOver = false
-  const over = (): void => {
+  const finish = (): void => {
     isOver = true
     web.off('message', message)
     socket.off('data', count)
   }
-  const obey = (outputs: ReturnType<Handshake['handle']>): void => {
+  const execute = (outputs: ReturnType<Handshake['handle']>): void => {
     for (const output of outputs) {
       switch (output.kind) {
         case 'send':
           web.send(output.bytes)
           break
         case 'accepted': {
-          over()
+          finish()
           const seals = binding.length > 0 ? undefined : sealsOf(output.sendKey, output.receiveKey)
           proven({ node: output.node, seals })
           break
         }
         case 'refused':
-          over()
+          finish()
           refused(output.what)
           break
       }
     }
   }
-  const message = (data: Buffer, isBinary: boolean): void => obey(machine.handle(isBinary ? data : new Uint8Array(0)))
-  /** Limits the bytes from a stranger. The library alone would buffer a message of the maximum size. */
+  const message = (data: Buffer, isBinary: boolean): void =>
+    execute(machine.handle(isBinary ? data : new Uint8Array(0)))
+  /**
+   * Limits the bytes that an unauthenticated peer may send. The library alone would buffer a message of the maximum
+   * size.
+   */
   const count = (): void => {
     if (isOver || socket.bytesRead - readBefore <= limits.strangerBytes) return
-    over()
+    finish()
     refused('it sent too many bytes before its proof')
   }
   web.on('message', message)
   socket.on('data', count)
-  obey(machine.start())
+  execute(machine.start())
 }

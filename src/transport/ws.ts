@@ -1,10 +1,10 @@
 /**
- * Links over WebSocket (RFC 6455), with the `ws` package: binary messages, no delay for small ones, and one connection for each pair of
- * nodes. WebSocket compression is off, because wire/envelope.ts compresses packets.
+ * The WebSocket transport (RFC 6455), built on the `ws` package: binary messages, no delay for small ones, and one
+ * connection per pair of nodes. WebSocket compression is off, because wire/envelope.ts compresses packets.
  *
- * Without a fleet key, only loopback addresses are allowed. A peer is a stranger until the handshake is complete. Strangers are counted
- * separately, limited in number, time and bytes, and get no explanation when they are refused. Web pages are always refused: browsers send
- * an Origin header, and nodes do not.
+ * Without a fleet key, only loopback addresses are allowed. Connections that have not completed the handshake are
+ * counted separately, are limited in number, duration and bytes, and get no explanation when they are rejected. Web
+ * pages are always rejected: browsers send an Origin header, and nodes do not.
  */
 import { isLoopback } from '../base/loopback.ts'
 import type { IncomingMessage, Server } from 'node:http'
@@ -19,7 +19,7 @@ import { parseWsAddress, wsAddressText, type WsAddress } from './address.ts'
 import { lookUpAtRandom } from './names.ts'
 import { sealBytes } from './primitives.ts'
 import { SocketTransport, type SocketOptions } from './socket-transport.ts'
-import type { Identity, Opened, RefusalReason, Transport } from './transport.ts'
+import type { Identity, Opened, ConnectionRejectionReason, Transport } from './transport.ts'
 import { WsConnection } from './ws-connection.ts'
 import { proveOverWs, type Established } from './ws-handshake.ts'
 
@@ -31,7 +31,10 @@ export interface WsTransportOptions extends SocketOptions {
    * replaces 0.0.0.0 and [::].
    */
   readonly advertise?: readonly string[]
-  /** With a fleet key, addresses beyond this host are allowed, and every connection starts with a proof. */
+  /**
+   * With a fleet key, non-loopback addresses are allowed, and every connection begins with the authentication
+   * handshake.
+   */
   readonly security?: WsSecurity
   readonly tls?: WsTls
 }
@@ -42,19 +45,22 @@ interface WsSecurity {
   readonly identity: Identity
 }
 
-/** PEM texts. Listening on `wss:` needs `cert` and `key`. They may be replaced at any time; new connections use the new values. */
+/**
+ * PEM-encoded values. Listening on `wss:` requires `cert` and `key`. They may be replaced at any time; new connections
+ * use the new values.
+ */
 export interface WsTls {
   readonly cert?: string | undefined
   readonly key?: string | undefined
-  /** The trusted authorities. By default, those of the system. */
+  /** The trusted certificate authorities. Defaults to those of the system. */
   readonly ca?: string | undefined
-  /** Mutual TLS: peers that dial must have a trusted certificate, and this node shows `cert` when it dials. */
+  /** Mutual TLS: peers that dial must have a trusted certificate, and this node presents `cert` when it dials. */
   readonly clientCertificates?: boolean
 }
 
 /**
- * Both ends name this protocol, so that a node does not mistake another WebSocket server for a peer. It also tells a node at once that it
- * lacks a fleet key.
+ * Both ends must name the same subprotocol, so that a node does not mistake another WebSocket server for a peer. It
+ * also reveals at once that one side has no fleet key.
  */
 const subprotocols = { open: 'skein.1', proven: 'skein.1.proven' } as const
 
@@ -130,9 +136,9 @@ class WsTransport extends SocketTransport implements Transport {
     })
     server.on('tlsClientError', (error: Error, socket: TLSSocket) => {
       // After an invalid certificate the socket is already closed, and its address is no longer known.
-      const why = socket.authorizationError as unknown
-      if (typeof why !== 'string') this.incoming.refuse(socket, 'request', `TLS: ${error.message}`)
-      else this.refused('in', '', 'proof', `TLS: a client has an invalid certificate: ${why}`)
+      const authError = socket.authorizationError as unknown
+      if (typeof authError !== 'string') this.incoming.refuse(socket, 'request', `TLS: ${error.message}`)
+      else this.refused('in', '', 'proof', `TLS: a client has an invalid certificate: ${authError}`)
     })
     server.on('drop', () => this.refused('in', '', 'full', 'the limit of sockets is reached'))
     server.on('upgrade', (request: IncomingMessage, socket: Duplex, head: Buffer) =>
@@ -208,15 +214,15 @@ class WsTransport extends SocketTransport implements Transport {
     }
     this.#upgrader.handleUpgrade(request, socket, head, (web) => {
       const remote = remoteOf(socket)
-      // Until the peer has proven itself, any error closes the connection without an explanation.
+      // Until the peer has authenticated, any error closes the connection without an explanation.
       const onError = (error: Error): void => this.incoming.refuse(socket, 'request', error.message)
       web.on('error', onError)
-      const established = (known: Established): void => {
+      const established = (result: Established): void => {
         web.off('error', onError)
         if (this.isClosed || !this.incoming.admit(socket)) return web.terminate()
-        this.#start(web, socket, 'listener', remote, known, accept)
+        this.#start(web, socket, 'listener', remote, result, accept)
       }
-      this.#establish(web, socket, 'listener', established, (what) => this.incoming.refuse(socket, 'proof', what))
+      this.#establish(web, socket, 'listener', established, (reason) => this.incoming.refuse(socket, 'proof', reason))
     })
   }
 
@@ -249,17 +255,18 @@ class WsTransport extends SocketTransport implements Transport {
       ...this.#webOptions,
       followRedirects: false,
       createConnection: () => socket,
-      // Masks exist to keep web pages from sending bytes that proxies take for requests. Here no page chooses the bytes, and with a
-      // fleet key they are encrypted. The library skips a mask of zeros, which saves a pass over every message.
+      // Masks exist to stop web pages from sending bytes that proxies mistake for requests. No web page chooses these
+      // bytes, and with a fleet key they are encrypted. The library skips an all-zero mask, which saves a pass over
+      // every message.
       generateMask: (mask) => mask.fill(0),
     })
-    const failed = (code: ErrorCode, reason: RefusalReason, what: string, cause?: unknown): void => {
+    const failed = (code: ErrorCode, reason: ConnectionRejectionReason, message: string, cause?: unknown): void => {
       if (!settle()) return
       web.on('error', () => undefined)
       web.terminate()
       socket.destroy()
-      this.refused('out', text, reason, what)
-      reject(new SkeinError(code, `${text} could not be dialled: ${what}`, { address: text }, cause))
+      this.refused('out', text, reason, message)
+      reject(new SkeinError(code, `${text} could not be dialled: ${message}`, { address: text }, cause))
     }
     const abort = (): void => failed('aborted', 'gone', 'it was cancelled', signal.reason)
     const stop = (): void => failed('closed', 'gone', 'the transport was closed')
@@ -293,14 +300,14 @@ class WsTransport extends SocketTransport implements Transport {
       failed('peer_refused', 'gone', 'it closed the connection during setup (does it have another fleet key?)'),
     )
     web.on('open', () => {
-      const established = (known: Established): void => {
+      const established = (result: Established): void => {
         if (!settle()) return
         web.removeAllListeners('error')
         web.removeAllListeners('close')
-        this.#start(web, socket, 'dialler', text, known, opened)
+        this.#start(web, socket, 'dialler', text, result, opened)
         resolve()
       }
-      this.#establish(web, socket, 'dialler', established, (what) => failed('peer_unproven', 'proof', what))
+      this.#establish(web, socket, 'dialler', established, (reason) => failed('peer_unproven', 'proof', reason))
     })
   }
 
@@ -309,8 +316,8 @@ class WsTransport extends SocketTransport implements Transport {
     web: WebSocket,
     socket: Socket,
     role: 'dialler' | 'listener',
-    established: (known: Established) => void,
-    refused: (what: string) => void,
+    established: (result: Established) => void,
+    refused: (reason: string) => void,
   ): void {
     if (this.#security === undefined) established({ node: undefined, seals: undefined })
     else proveOverWs(web, socket, role, this.#security, established, refused)

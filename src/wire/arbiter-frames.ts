@@ -1,4 +1,4 @@
-/** The frames in which nodes ask one of them to read and write the objects of the arbiter. */
+/** The frames with which nodes read and write the objects of a node-hosted arbiter. */
 import { limits } from '../base/limits.ts'
 import { bool, frameOf, textPart, uint, type FrameCodecs } from './fields.ts'
 

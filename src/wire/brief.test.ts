@@ -3,7 +3,7 @@ import { encodeValue } from '../base/msgpack.ts'
 import { encodeDelta, type Delta } from '../crdt/delta.ts'
 import { originId, type Dot, type OriginId, type Vector } from '../crdt/dot.ts'
 import { Ranks } from '../replica/ranks.ts'
-import { briefOf, isBrief, wholeOf } from './brief.ts'
+import { encodeCompactDelta, isCompactDelta, expandCompactDelta } from './brief.ts'
 import { fc } from '../../test/support/fast-check.ts'
 
 const origins = Array.from({ length: 40 }, (_, at) => originId(`${(at * 7919).toString(16).padStart(31, '0')}a`))
@@ -31,7 +31,7 @@ function ranksOf(known: Iterable<OriginId>): Ranks {
 }
 
 function briefly(delta: Delta): Uint8Array {
-  return briefOf(delta, encodeDelta(delta), ranksOf(origins)) as Uint8Array
+  return encodeCompactDelta(delta, encodeDelta(delta), ranksOf(origins)) as Uint8Array
 }
 
 const dots = fc
@@ -48,9 +48,9 @@ test('[P8] the brief form restores the exact delta, even if the receiver does no
       const body = encodeDelta(delta)
       const brief = briefly(delta)
       const vector: Vector = new Map(context.map(({ origin, seq }) => [origin, Math.max(0, seq + behind)]))
-      expect(isBrief(brief)).toBe(true)
-      expect(isBrief(body)).toBe(false)
-      expect(wholeOf(brief, writer, ranksOf(isNew ? others : origins), vector)).toEqual(body)
+      expect(isCompactDelta(brief)).toBe(true)
+      expect(isCompactDelta(body)).toBe(false)
+      expect(expandCompactDelta(brief, writer, ranksOf(isNew ? others : origins), vector)).toEqual(body)
     }),
   )
 })
@@ -59,10 +59,10 @@ test('[P8] a receiver that knows other origins or is far behind cannot read the 
   const context = others.slice(5, 20).map((origin) => ({ origin, seq: 100_000 }))
   const brief = briefly(deltaOf(context, []))
   const vector: Vector = new Map(context.map(({ origin, seq }) => [origin, seq]))
-  expect(wholeOf(brief, writer, ranksOf(origins), vector)).toBeDefined()
-  expect(wholeOf(brief, writer, ranksOf(others.slice(1)), vector)).toBeUndefined()
-  expect(wholeOf(brief, writer, ranksOf(origins.slice(0, 8)), vector)).toBeUndefined()
-  expect(wholeOf(brief, writer, ranksOf(origins), new Map())).toBeUndefined()
+  expect(expandCompactDelta(brief, writer, ranksOf(origins), vector)).toBeDefined()
+  expect(expandCompactDelta(brief, writer, ranksOf(others.slice(1)), vector)).toBeUndefined()
+  expect(expandCompactDelta(brief, writer, ranksOf(origins.slice(0, 8)), vector)).toBeUndefined()
+  expect(expandCompactDelta(brief, writer, ranksOf(origins), new Map())).toBeUndefined()
 })
 
 test('[P2] a corrupt brief form is never read as another delta', () => {
@@ -73,7 +73,7 @@ test('[P2] a corrupt brief form is never read as another delta', () => {
   const edits = fc.array(fc.tuple(fc.nat(), fc.nat(255)), { minLength: 1, maxLength: 3 })
   const read = (bytes: Uint8Array): unknown => {
     try {
-      return wholeOf(bytes, writer, ranksOf(origins), new Map())
+      return expandCompactDelta(bytes, writer, ranksOf(origins), new Map())
     } catch (error) {
       expect(error).toMatchObject({ code: 'malformed' })
       return undefined

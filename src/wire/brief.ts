@@ -1,12 +1,13 @@
 /**
- * The brief form of a delta, for a receiver that knows the same origins as the sender. A delta names every dot that its writer has
- * newly seen, in some 20 bytes each. Among 32 nodes that write in turn, this is four fifths of the delta. In the brief form an
- * origin is its rank among all origins of the space, and a sequence is its last 16 bits, which the receiver completes from its own
- * vector. A receiver that does not know enough to read the delta asks for all of it.
+ * The compact encoding of a delta, for a receiver that knows the same origins as the sender. A delta names every dot
+ * that its writer has newly seen, at about 20 bytes each, which is four fifths of the delta when 32 nodes write in
+ * turn. The compact encoding replaces each origin with its rank among all origins of the space, and each sequence with
+ * its low 16 bits, which the receiver completes from its own version vector. A receiver that cannot expand the delta
+ * requests it in full.
  *
- *   0xc1, check, time and link, origins, dots, rank of each origin, bits of each sequence, and all that follows the context
+ *   0xc1, check, time and chain hash, origins, dots, rank of each origin, bits of each sequence, and all that follows the context
  *
- * No MessagePack value starts with 0xc1. `check` is a hash of the complete delta. It does not match if the two sides rank
+ * No MessagePack value starts with 0xc1. `check` is a hash of the full delta, and fails to match if the two sides rank
  * origins differently.
  */
 import { hash128, lanes } from '../base/hash.ts'
@@ -20,28 +21,34 @@ import { readVarint, writeVarint } from './fields.ts'
 interface Ranking {
   of(origin: OriginId): number | undefined
   at(rank: number): OriginId | undefined
-  /** All origins, encoded as in a delta, `namedBytes` each. */
+  /** All origins, encoded as in a delta, `encodedOriginBytes` each. */
   readonly names: Uint8Array
 }
 
 /** The size of an origin in a delta: a header and its bytes. */
-export const namedBytes: number = originBytes + 2
-const mark = 0xc1
+export const encodedOriginBytes: number = originBytes + 2
+const compactMarker = 0xc1
 const partsOfDelta = 8
 /** The maximum size of a dot besides its origin: an index and a sequence. */
 const dotBytes = 14
 const lowBits = 0x1_0000
 
 const writer = new Writer()
-/** Known sequences of the origins in the delta that is being read. */
-const known: number[] = []
+/** Scratch space: the locally known sequence of each origin in the delta being expanded. */
+const knownSeqs: number[] = []
 
-export function isBrief(body: Uint8Array): boolean {
-  return body[0] === mark
+export function isCompactDelta(body: Uint8Array): boolean {
+  return body[0] === compactMarker
 }
 
-/** `body` is the encoded delta. Returns undefined if it names an origin without a rank. */
-export function briefOf({ origin: by, context }: Delta, body: Uint8Array, ranks: Ranking): Uint8Array | undefined {
+/**
+ * Converts `body`, the encoded delta, to the compact encoding. Returns undefined if it names an origin without a rank.
+ */
+export function encodeCompactDelta(
+  { origin: by, context }: Delta,
+  body: Uint8Array,
+  ranks: Ranking,
+): Uint8Array | undefined {
   // Ranks leave out the writer, because the receiver may not know it yet.
   const own = ranks.of(by) ?? Infinity
   const reader = new Reader(body)
@@ -50,7 +57,7 @@ export function briefOf({ origin: by, context }: Delta, body: Uint8Array, ranks:
   reader.skip()
   reader.skip()
   writer.begin()
-  writer.byte(mark)
+  writer.byte(compactMarker)
   digest(body)
   writer.word(lanes[0] as number)
   writer.word(lanes[1] as number)
@@ -58,8 +65,8 @@ export function briefOf({ origin: by, context }: Delta, body: Uint8Array, ranks:
   const count = reader.array()
   writeVarint(writer, count)
   writeVarint(writer, context.length)
-  const seenAt = reader.at + namedBytes * count
-  reader.at += namedBytes * context.length
+  const seenAt = reader.at + encodedOriginBytes * count
+  reader.at += encodedOriginBytes * context.length
   for (let at = 0; at < count; at++) {
     // The origins of the context come first, in the same order.
     const rank = ranks.of(context[at]?.origin ?? readOrigin(reader))
@@ -76,11 +83,19 @@ export function briefOf({ origin: by, context }: Delta, body: Uint8Array, ranks:
   return writer.finish()
 }
 
-/** Restores the complete delta. Returns undefined if this node does not know enough to read it. Throws `malformed`. */
-export function wholeOf(brief: Uint8Array, by: OriginId, ranks: Ranking, vector: Seen): Uint8Array | undefined {
+/**
+ * Restores the full encoding of a delta. Returns undefined if this node does not know enough to expand it. Throws
+ * `malformed`.
+ */
+export function expandCompactDelta(
+  compact: Uint8Array,
+  by: OriginId,
+  ranks: Ranking,
+  vector: Seen,
+): Uint8Array | undefined {
   const own = ranks.of(by) ?? Infinity
   const { names } = ranks
-  const reader = new Reader(brief, 1)
+  const reader = new Reader(compact, 1)
   const high = reader.word()
   const low = reader.word()
   const from = reader.at
@@ -88,32 +103,32 @@ export function wholeOf(brief: Uint8Array, by: OriginId, ranks: Ranking, vector:
   reader.skip()
   writer.begin()
   writer.array(partsOfDelta)
-  writer.rawPart(brief, from, reader.at)
+  writer.rawPart(compact, from, reader.at)
   const count = readVarint(reader)
   const dots = readVarint(reader)
-  if (dots > count || count > brief.length) reader.fail('more dots than origins, or more origins than bytes')
-  if (brief.length + count * namedBytes + dots * dotBytes > limits.packetBytes) return undefined
+  if (dots > count || count > compact.length) reader.fail('more dots than origins, or more origins than bytes')
+  if (compact.length + count * encodedOriginBytes + dots * dotBytes > limits.packetBytes) return undefined
   writer.array(count)
   for (let at = 0; at < count; at++) {
-    const told = readVarint(reader)
-    const rank = told >= own ? told + 1 : told
+    const wireRank = readVarint(reader)
+    const rank = wireRank >= own ? wireRank + 1 : wireRank
     const origin = ranks.at(rank)
     if (origin === undefined) return undefined
-    writer.rawPart(names, rank * namedBytes, (rank + 1) * namedBytes)
-    if (at < dots) known[at] = vector.get(origin) ?? 0
+    writer.rawPart(names, rank * encodedOriginBytes, (rank + 1) * encodedOriginBytes)
+    if (at < dots) knownSeqs[at] = vector.get(origin) ?? 0
   }
   writer.array(2 * dots)
   for (let at = 0; at < dots; at++) {
     writer.number(at + 1)
-    writer.number(nearest(known[at] as number, reader.byte() * 0x100 + reader.byte()))
+    writer.number(nearest(knownSeqs[at] as number, reader.byte() * 0x100 + reader.byte()))
   }
-  writer.rawPart(brief, reader.at, brief.length)
+  writer.rawPart(compact, reader.at, compact.length)
   const body = writer.finish()
   digest(body)
   return lanes[0] === high && lanes[1] === low ? body : undefined
 }
 
-/** Leaves the hash in `lanes`; the first two are the check. */
+/** Hashes the body into `lanes`. The first two lanes form the check. */
 function digest(body: Uint8Array): void {
   hash128(body, 0, body.length, 0x736b6569, 0x6e2d6272, 0x69656600, 1)
 }

@@ -9,7 +9,7 @@ import { originId, type OriginId } from '../crdt/dot.ts'
 import { decodePacket, encodePacket, encodePackets, frameCodecs, protocol } from './codec.ts'
 import type { Frame, NodeId } from './frame.ts'
 import { anyFrame, framesOfKind } from '../../test/support/wire/frames.test-kit.ts'
-import { shortNameOf, shortOf, spaceIdOf } from './names.ts'
+import { originHashHex, originHash, spaceIdOf } from './names.ts'
 import { fc } from '../../test/support/fast-check.ts'
 
 const space = spaceIdOf('tasks', 1)
@@ -309,7 +309,7 @@ describe('bytes', () => {
     const sizes = [10, 100, 1000, 10_000].map((count) => {
       const origins = originsOf(count)
       const seqs = origins.map(() => 1 + chance.below(10_000))
-      const short = origins.map((name, at) => ({ origin: shortNameOf(name), seq: seqs[at] as number }))
+      const short = origins.map((name, at) => ({ origin: originHashHex(name), seq: seqs[at] as number }))
       const full = origins.map((name, at) => ({ origin: name, seq: seqs[at] as number }))
       const bytes = (frame: Frame): number => encodePacket([frame]).length / count
       return [
@@ -394,10 +394,10 @@ describe('names', () => {
 
   test('of origins are 32 bits, as a number or as text', () => {
     for (const origin of originsOf(50)) {
-      expect(Number.parseInt(shortNameOf(origin), 16)).toBe(shortOf(origin))
-      expect(shortNameOf(origin)).toHaveLength(8)
+      expect(Number.parseInt(originHashHex(origin), 16)).toBe(originHash(origin))
+      expect(originHashHex(origin)).toHaveLength(8)
     }
-    expect(new Set(originsOf(5000).map(shortOf)).size).toBe(5000)
+    expect(new Set(originsOf(5000).map(originHash)).size).toBe(5000)
   })
 
   test('a node id is sent as bytes, not as text', () => {

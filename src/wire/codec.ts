@@ -1,20 +1,20 @@
 /**
- * Packets: the messages on a link. A packet is a sequence of frames, each a canonical MessagePack array [kind, field, …].
- * docs/internals/protocol.md specifies them. The table below has a codec for each kind.
+ * Encodes and decodes packets, the messages on a link. A packet is a sequence of frames, each a canonical MessagePack
+ * array [kind, field, …], as specified in docs/internals/protocol.md. The table below has a codec for each kind.
  *
- * Decoding accepts any bytes and returns frames, and a fault if there was one. The end of a frame is found from the MessagePack
- * headers before its fields are read, so kinds and fields of a later minor version are skipped.
+ * Decoding accepts arbitrary bytes, and returns the frames and any fault. The end of each frame is found from the
+ * MessagePack headers before its fields are read, so kinds and fields of a later minor version are skipped.
  */
 import { assert } from '../base/assert.ts'
-import { joined } from '../base/bytes.ts'
+import { concatBytes } from '../base/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
 import { Reader, Writer, skipValue } from '../base/msgpack.ts'
 import { deltaFrames } from './delta-frames.ts'
-import { pack, packedCode, unpack } from './envelope.ts'
+import { compressPacket, envelopeCode, decompressPacket } from './envelope.ts'
 import { bounded, type FrameCodec, type FrameCodecs } from './fields.ts'
 import type { Frame } from './frame.ts'
-import { briefMinor, deletionMinor, memberFrames, protocol } from './member-frames.ts'
+import { compactEncodingMinor, deletionMinor, memberFrames, protocol } from './member-frames.ts'
 import { arbiterFrames } from './arbiter-frames.ts'
 import { presenceFrames } from './presence-frames.ts'
 import { syncFrames } from './sync-frames.ts'
@@ -23,17 +23,17 @@ import { syncFrames } from './sync-frames.ts'
 interface WireFault {
   readonly code: 'malformed' | 'too_large'
   readonly message: string
-  /** The offset of the faulty frame in the unpacked packet. */
+  /** The offset of the faulty frame in the decompressed packet. */
   readonly at: number
 }
 
-interface Decoded {
+interface DecodedPacket {
   /** The frames before the fault. Their byte fields are views of the packet: copy what must outlive it. */
   readonly frames: readonly Frame[]
   readonly fault: WireFault | undefined
 }
 
-export { briefMinor, deletionMinor, protocol }
+export { compactEncodingMinor as briefMinor, deletionMinor, protocol }
 
 export const frameCodecs: FrameCodecs<Frame['kind']> = {
   ...memberFrames,
@@ -48,7 +48,7 @@ const byCode: readonly (FrameCodec<Frame> | undefined)[] = tableOf(Object.values
 function tableOf(codecs: readonly FrameCodec<Frame>[]): (FrameCodec<Frame> | undefined)[] {
   const table: (FrameCodec<Frame> | undefined)[] = Array.from({ length: 64 })
   for (const codec of codecs) {
-    assert(codec.code < packedCode && table[codec.code] === undefined, 'each kind of frame has a different code')
+    assert(codec.code < envelopeCode && table[codec.code] === undefined, 'each kind of frame has a different code')
     table[codec.code] = codec
   }
   return table
@@ -78,19 +78,19 @@ export function encodePacket(frames: readonly Frame[], options: PacketOptions = 
 /** Encodes frames into as many packets as needed. A single frame must fit into one packet. */
 export function encodePackets(frames: readonly Frame[], options: PacketOptions = {}): Uint8Array[] {
   const [only] = frames
-  if (frames.length === 1 && only !== undefined && options.packed !== true) return [encoded(only)]
+  if (frames.length === 1 && only !== undefined && options.packed !== true) return [frameToBytes(only)]
   const packets: Uint8Array[] = []
   let pieces: Uint8Array[] = []
   let size = 0
   const close = (): void => {
     if (pieces.length === 0) return
-    const plain = joined(pieces)
-    packets.push(options.packed === true ? pack(plain) : plain)
+    const plain = concatBytes(pieces)
+    packets.push(options.packed === true ? compressPacket(plain) : plain)
     pieces = []
     size = 0
   }
   for (const frame of frames) {
-    const piece = encoded(frame)
+    const piece = frameToBytes(frame)
     if (size + piece.length > limits.packetBytes || pieces.length === limits.packetFrames) close()
     pieces.push(piece)
     size += piece.length
@@ -99,7 +99,7 @@ export function encodePackets(frames: readonly Frame[], options: PacketOptions =
   return packets
 }
 
-function encoded(frame: Frame): Uint8Array {
+function frameToBytes(frame: Frame): Uint8Array {
   writer.begin()
   encodeFrame(writer, frame)
   const piece = writer.finish()
@@ -108,15 +108,16 @@ function encoded(frame: Frame): Uint8Array {
 }
 
 /**
- * Never throws. Do not change the packet afterwards, because frames refer to it. Decoding stops after a hello of another major
- * version, since the following frames may have a different meaning there.
+ * Decodes a packet, and never throws. The frames refer to the packet's bytes, so the caller must not modify it
+ * afterwards. Decoding stops after a hello of another major version, in which the following frames may have a different
+ * meaning.
  */
-export function decodePacket(packet: Uint8Array): Decoded {
+export function decodePacket(packet: Uint8Array): DecodedPacket {
   const frames: Frame[] = []
   let at = 0
   try {
     bounded(packet.length, limits.packetBytes, 'bytes of a packet')
-    const bytes = unpack(packet)
+    const bytes = decompressPacket(packet)
     while (at < bytes.length) {
       bounded(frames.length + 1, limits.packetFrames, 'frames of a packet')
       const end = skipValue(bytes, at)
@@ -137,6 +138,6 @@ export function decodePacket(packet: Uint8Array): Decoded {
 function decodeFrame(reader: Reader): Frame | undefined {
   reader.array()
   const code = reader.uint()
-  if (code === packedCode) reader.fail('an envelope inside a packet')
+  if (code === envelopeCode) reader.fail('an envelope inside a packet')
   return byCode[code]?.read(reader)
 }

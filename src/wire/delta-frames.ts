@@ -1,4 +1,4 @@
-/** Frames of broadcast: deltas, notices, pulls and prunes. */
+/** Codecs for the broadcast (Plumtree) frames: `deltas`, `notice` (ihave), `pull` and `prune`. */
 import { assert } from '../base/assert.ts'
 import { limits } from '../base/limits.ts'
 import type { Reader, Writer } from '../base/msgpack.ts'
@@ -19,16 +19,16 @@ import type { FrameCodecs } from './fields.ts'
 import type { Run } from './frame.ts'
 
 /**
- * Each run is [place, step, count, body, …]. `place` is the origin's index in the table, whose origins are in the order of their
- * first run. `step` is the first sequence, minus the one that would follow the origin's previous run.
+ * Each run is [index, step, count, body, …]. `index` is the origin's position in the table, which lists origins in the
+ * order of their first run. `step` is the first sequence minus the one that would follow the origin's previous run.
  */
-function writeRuns(writer: Writer, runs: readonly Run[], places: ReadonlyMap<OriginId, number>): void {
+function writeRuns(writer: Writer, runs: readonly Run[], indexes: ReadonlyMap<OriginId, number>): void {
   const next = new Map<OriginId, number>()
   let items = 0
   for (const { bodies } of runs) items += 3 + bodies.length
   writer.array(items)
   for (const { origin, seq, bodies } of runs) {
-    writer.number(places.get(origin) as number)
+    writer.number(indexes.get(origin) as number)
     writer.number(seq - (next.get(origin) ?? 0))
     writer.number(bodies.length)
     for (const body of bodies) writer.bin(body)
@@ -42,10 +42,10 @@ function readRuns(reader: Reader, origins: readonly OriginId[]): Run[] {
   let deltas = 0
   let left = reader.array()
   while (left > 0) {
-    const place = reader.uint(next.length)
-    const origin = origins[place]
+    const index = reader.uint(next.length)
+    const origin = origins[index]
     if (origin === undefined) reader.fail('an origin that is not in the table')
-    const seq = (next[place] ?? 0) + reader.number()
+    const seq = (next[index] ?? 0) + reader.number()
     const count = reader.uint()
     if (!Number.isSafeInteger(seq) || seq < 1 || count - 1 > Number.MAX_SAFE_INTEGER - seq) {
       reader.fail('a sequence out of range')
@@ -57,7 +57,7 @@ function readRuns(reader: Reader, origins: readonly OriginId[]): Run[] {
     const bodies: Uint8Array[] = []
     for (let i = 0; i < count; i++) bodies.push(reader.bin())
     runs.push({ origin, seq, bodies })
-    next[place] = seq + count
+    next[index] = seq + count
   }
   if (left !== 0) reader.fail('an incomplete run')
   if (next.length !== origins.length) reader.fail('an unused origin in the table')
@@ -75,18 +75,18 @@ export const deltaFrames: FrameCodecs<'deltas' | 'notice' | 'pull' | 'prune'> = 
     code: 0x10,
     fields: 3,
     write(writer, { space, runs, cause, more, hops }) {
-      const places = new Map<OriginId, number>()
+      const indexes = new Map<OriginId, number>()
       let deltas = 0
       for (const { origin, seq, bodies } of runs) {
         assert(bodies.length > 0 && seq >= 1, 'a run has deltas, and sequences start at 1')
         deltas += bodies.length
-        if (!places.has(origin)) places.set(origin, places.size)
+        if (!indexes.has(origin)) indexes.set(origin, indexes.size)
       }
       assert(deltas <= limits.frameDeltas, 'a frame holds no more deltas than the limit')
-      writeTable(writer, space, [...places.keys()])
+      writeTable(writer, space, [...indexes.keys()])
       assert(hops >= 0 && hops <= hopsMask && (hops === 0 || cause === 'push'), 'only a push has hops, at most 31')
       writer.number((hops << hopsShift) | (more ? 2 : 0) | (cause === 'catch-up' ? 1 : 0))
-      writeRuns(writer, runs, places)
+      writeRuns(writer, runs, indexes)
     },
     read(reader) {
       const { space, origins } = readTable(reader)

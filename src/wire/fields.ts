@@ -31,9 +31,9 @@ export type FrameCodecs<K extends Frame['kind']> = {
 export const idBytes = 8
 export const chainBytes = 16
 
-/** Checks a limit on received data. */
-export function bounded(count: number, limit: number, what: string): number {
-  if (count > limit) throw new SkeinError('too_large', `${what}: ${count} is over the limit of ${limit}`)
+/** Returns `count`, or throws `too_large` if it exceeds the limit. Used on received data. */
+export function bounded(count: number, limit: number, label: string): number {
+  if (count > limit) throw new SkeinError('too_large', `${label}: ${count} is over the limit of ${limit}`)
   return count
 }
 
@@ -48,7 +48,7 @@ export function readFlags(reader: Reader): number {
   return reader.uint(0xffff_ffff)
 }
 
-/** A whole number that may be negative. */
+/** Reads an integer that may be negative. */
 export function readInteger(reader: Reader): number {
   const value = reader.number()
   if (!Number.isSafeInteger(value)) reader.fail('a whole number was expected')
@@ -156,13 +156,13 @@ export function writeSeqs(writer: Writer, dots: readonly { readonly seq: number 
   for (const { seq } of dots) writer.number(seq)
 }
 
-/** Reads a sequence for each origin of the table, each at least `least`. */
-export function readSeqs(reader: Reader, count: number, least: 0 | 1): number[] {
+/** Reads a sequence for each origin of the table, each at least `min`. */
+export function readSeqs(reader: Reader, count: number, min: 0 | 1): number[] {
   if (reader.array() !== count) reader.fail('the numbers of origins and sequences differ')
   const seqs: number[] = []
   for (let i = 0; i < count; i++) {
     const seq = reader.uint()
-    if (seq < least) reader.fail('a sequence below 1')
+    if (seq < min) reader.fail('a sequence below 1')
     seqs.push(seq)
   }
   return seqs
@@ -179,13 +179,13 @@ export function writeDots(writer: Writer, space: SpaceId, dots: readonly Dot[]):
   writeSeqs(writer, sorted)
 }
 
-export function readDots(reader: Reader, least: 0 | 1): { space: SpaceId; dots: Dot[] } {
+export function readDots(reader: Reader, min: 0 | 1): { space: SpaceId; dots: Dot[] } {
   const { space, origins } = readSortedTable(reader)
-  const seqs = readSeqs(reader, origins.length, least)
+  const seqs = readSeqs(reader, origins.length, min)
   return { space, dots: origins.map((origin, at) => ({ origin, seq: seqs[at] as number })) }
 }
 
-/** LEB128: a whole number in groups of seven bits, the lowest first, in as few bytes as possible. */
+/** Writes an unsigned integer as LEB128: groups of seven bits, lowest first, in as few bytes as possible. */
 export function writeVarint(writer: Writer, value: number): void {
   while (value >= 0x80) {
     writer.byte((value % 0x80) | 0x80)
@@ -217,7 +217,7 @@ export function writeInside(writer: Writer, write: (inner: Writer) => void): voi
   writer.bin(inner.finish())
 }
 
-/** Writes and reads a value as this number of MessagePack items. */
+/** A codec for one value, which occupies `items` MessagePack items. */
 export interface Part<T> {
   readonly items: number
   write(writer: Writer, value: T): void
@@ -269,7 +269,7 @@ export const nodeIds: Part<readonly NodeId[]> = {
 
 export const spaceId: Part<SpaceId> = { items: 1, write: writeTable, read: readSpace }
 
-export function textPart(limit: number, what: string): Part<string> {
+export function textPart(limit: number, label: string): Part<string> {
   return {
     items: 1,
     write(writer, value) {
@@ -281,13 +281,13 @@ export function textPart(limit: number, what: string): Part<string> {
     },
     read(reader) {
       const value = reader.string()
-      bounded(utf8Length(value), limit, what)
+      bounded(utf8Length(value), limit, label)
       return value
     },
   }
 }
 
-/** The properties of an object, in the order of `parts`. */
+/** Encodes the properties of an object, in the order of `parts`. */
 export function recordPart<T extends object>(parts: PartsOf<T>): Part<T> {
   const entries = Object.entries(parts) as [keyof T, Part<T[keyof T]>][]
   return {
@@ -303,19 +303,19 @@ export function recordPart<T extends object>(parts: PartsOf<T>): Part<T> {
   }
 }
 
-/** One array with the items of all values. */
-export function listPart<T>(part: Part<T>, limit: number, what: string): Part<readonly T[]> {
+/** Encodes a list as one flat array of the items of all its values. */
+export function listPart<T>(part: Part<T>, limit: number, label: string): Part<readonly T[]> {
   return {
     items: 1,
     write(writer, values) {
-      assert(values.length <= limit, `a frame holds no more ${what} than the limit`)
+      assert(values.length <= limit, `a frame holds no more ${label} than the limit`)
       writer.array(part.items * values.length)
       for (const value of values) part.write(writer, value)
     },
     read(reader) {
       const count = reader.array() / part.items
-      if (!Number.isInteger(count)) reader.fail(`incomplete ${what}`)
-      bounded(count, limit, `${what} of a frame`)
+      if (!Number.isInteger(count)) reader.fail(`incomplete ${label}`)
+      bounded(count, limit, `${label} of a frame`)
       const values: T[] = []
       while (values.length < count) values.push(part.read(reader))
       return values
@@ -323,7 +323,7 @@ export function listPart<T>(part: Part<T>, limit: number, what: string): Part<re
   }
 }
 
-/** A frame whose fields are the properties in `parts`. */
+/** Builds the codec of a frame whose fields are the properties in `parts`. */
 export function frameOf<K extends Frame['kind']>(
   kind: K,
   code: number,

@@ -1,4 +1,4 @@
-/** Frames about nodes: hello, the spaces that a node holds, and membership. */
+/** Codecs for the frames about nodes: hello, the spaces that a node replicates, and membership. */
 import { assert } from '../base/assert.ts'
 import { idText } from '../base/bytes.ts'
 import { limits } from '../base/limits.ts'
@@ -21,16 +21,16 @@ import {
   writeId,
 } from './fields.ts'
 import type { FrameCodecs, Part } from './fields.ts'
-import type { Generation, Hello, MemberState, MemberStatement, NodeId } from './frame.ts'
+import type { Generation, Hello, MemberState, MemberUpdate, NodeId } from './frame.ts'
 import { spaceIdOf } from './names.ts'
 
 /**
- * The version of this code. Nodes of different major versions refuse each other. Of two minor versions, the newer node sends
- * only what both know.
+ * The protocol version of this code. Nodes of different major versions reject each other. Between minor versions, the
+ * newer node sends only what both understand.
  */
 export const protocol = { major: 1, minor: 2 } as const
-/** The first minor version that reads brief deltas; see brief.ts. */
-export const briefMinor = 1
+/** The first minor version that reads the compact encoding of deltas; see brief.ts. */
+export const compactEncodingMinor = 1
 /** The first minor version that sends and reads the frame `deletion`. */
 export const deletionMinor = 2
 
@@ -41,8 +41,8 @@ const codeBytes = 64
 
 const address = textPart(limits.addressBytes, 'bytes of an address')
 
-/** The node, in 16 bytes if another node makes the statement: then its id follows. */
-const accused: Part<Pick<MemberStatement, 'node' | 'by'>> = {
+/** The member's id, followed by the issuer's id if a different node issued the update: 8 or 16 bytes. */
+const memberAndIssuer: Part<Pick<MemberUpdate, 'node' | 'by'>> = {
   items: 1,
   write(writer, { node, by }) {
     assert(node.length === 2 * idBytes && by.length === 2 * idBytes, 'a node has 16 hexadecimal digits')
@@ -66,7 +66,7 @@ const state: Part<MemberState> = {
   read: (reader) => memberStates[reader.uint(memberStates.length - 1)] as MemberState,
 }
 
-const facts = recordPart<Omit<MemberStatement, 'node' | 'by'>>({
+const details = recordPart<Omit<MemberUpdate, 'node' | 'by'>>({
   address,
   incarnation: uint,
   state,
@@ -74,16 +74,16 @@ const facts = recordPart<Omit<MemberStatement, 'node' | 'by'>>({
   version: uint,
 })
 
-const statement: Part<MemberStatement> = {
-  items: accused.items + facts.items,
+const update: Part<MemberUpdate> = {
+  items: memberAndIssuer.items + details.items,
   write(writer, value) {
-    accused.write(writer, value)
-    facts.write(writer, value)
+    memberAndIssuer.write(writer, value)
+    details.write(writer, value)
   },
-  read: (reader) => ({ ...accused.read(reader), ...facts.read(reader) }),
+  read: (reader) => ({ ...memberAndIssuer.read(reader), ...details.read(reader) }),
 }
 
-const statements = listPart(statement, limits.frameMembers, 'statements')
+const updateList = listPart(update, limits.frameMembers, 'statements')
 
 const generations = listPart<Generation>(
   recordPart({ name: textPart(limits.spaceNameBytes, 'bytes of a space name'), generation: uint }),
@@ -126,7 +126,7 @@ export const memberFrames: FrameCodecs<
     code: textPart(codeBytes, 'bytes of a code'),
     reason: textPart(limits.refusalBytes, 'bytes of a reason'),
   }),
-  // Ids are not sent, because they follow from name and generation.
+  // Ids are not sent, because they are derived from name and generation.
   spaces: {
     code: 0x02,
     fields: 1,
@@ -138,7 +138,7 @@ export const memberFrames: FrameCodecs<
     },
     read: (reader) => ({
       kind: 'spaces',
-      spaces: generations.read(reader).map((one) => ({ id: spaceIdOf(one.name, one.generation), ...one })),
+      spaces: generations.read(reader).map((space) => ({ id: spaceIdOf(space.name, space.generation), ...space })),
     }),
   },
   ended: frameOf('ended', 0x03, { spaces: generations }),
@@ -163,14 +163,14 @@ export const memberFrames: FrameCodecs<
       }
     },
   },
-  ping: frameOf('ping', 0x08, { seq: uint, updates: statements }),
-  ack: frameOf('ack', 0x09, { seq: uint, updates: statements }),
-  'ping-request': frameOf('ping-request', 0x0a, { seq: uint, target: nodeId, address, updates: statements }),
+  ping: frameOf('ping', 0x08, { seq: uint, updates: updateList }),
+  ack: frameOf('ack', 0x09, { seq: uint, updates: updateList }),
+  'ping-request': frameOf('ping-request', 0x0a, { seq: uint, target: nodeId, address, updates: updateList }),
   nack: frameOf('nack', 0x0b, { seq: uint }),
-  members: frameOf('members', 0x0c, { answer: bool, members: statements }),
+  members: frameOf('members', 0x0c, { answer: bool, members: updateList }),
 }
 
-/** Only the versions are known. They are enough to refuse the peer. */
+/** A hello of another major version. Only the version numbers can be read, which is enough to reject the peer. */
 function foreignHello(major: number, minor: number): Hello {
   return { kind: 'hello', major, minor, fleet: '', node: '' as NodeId, incarnation: '', nowMs: 0, address: '' }
 }

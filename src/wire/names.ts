@@ -1,4 +1,7 @@
-/** Short names that every node computes alike: space ids, and hashes of origins for short vectors. */
+/**
+ * Short identifiers that every node derives identically: space ids, and origin hashes for the short form of version
+ * vectors.
+ */
 import { fromHex, hexOfWord } from '../base/bytes.ts'
 import { limits } from '../base/limits.ts'
 import { hash128, lanes } from '../base/hash.ts'
@@ -18,36 +21,36 @@ export function spaceIdOf(name: string, generation: number): SpaceId {
   return (hexOfWord(lanes[0] as number) + hexOfWord(lanes[1] as number)) as SpaceId
 }
 
-/** Cached hashes. There is room for all origins of a space. */
-const known = new Map<OriginId, number>()
+/** A cache of origin hashes, large enough for all origins of a space. */
+const hashCache = new Map<OriginId, number>()
 
 /**
- * The first 32 bits of a hash of the origin. The chance that two origins share theirs is 1 in 8,600 among 1,000 origins, and 1
- * in 86 among 10,000. A node that finds an ambiguous hash asks for the full form.
+ * Returns the first 32 bits of a hash of the origin. The probability of a collision is 1 in 8,600 among 1,000 origins,
+ * and 1 in 86 among 10,000. A node that finds an ambiguous hash requests the full form.
  */
-export function shortOf(origin: OriginId): number {
-  let short = known.get(origin)
+export function originHash(origin: OriginId): number {
+  let short = hashCache.get(origin)
   if (short === undefined) {
     const bytes = fromHex(origin)
     hash128(bytes, 0, bytes.length, 0x736b6569, 0x6e2d6f72, 0x6967696e, 1)
     short = lanes[0] as number
-    if (known.size >= limits.frameOrigins) known.clear()
-    known.set(origin, short)
+    if (hashCache.size >= limits.frameOrigins) hashCache.clear()
+    hashCache.set(origin, short)
   }
   return short
 }
 
-/** The same as 8 hexadecimal digits, as in a short vector. */
-export function shortNameOf(origin: OriginId): string {
-  return hexOfWord(shortOf(origin))
+/** Returns the origin's hash as 8 hexadecimal digits, as in the short form of a version vector. */
+export function originHashHex(origin: OriginId): string {
+  return hexOfWord(originHash(origin))
 }
 
-/** The address of a bucket, which is no node. */
+/** Reports whether the address is that of a bucket rather than a node. */
 export function isBucket(address: string): boolean {
   return address.startsWith('s3://') || address.startsWith('git:')
 }
 
-/** The id under which all members know a bucket. It follows from the address. */
+/** Derives from a bucket's address the peer id under which all members know it. */
 export function bucketIdOf(address: string): NodeId {
   return spaceIdOf(address, 0) as string as NodeId
 }

@@ -1,10 +1,10 @@
-/** The presence frame: agents that are present in a space. Nothing of it is stored. */
+/** The codec of the presence frame, which lists the agents present in a space. Presence is never stored. */
 import { assert } from '../base/assert.ts'
 import { limits } from '../base/limits.ts'
 import { decodeValue } from '../base/msgpack.ts'
 import { bounded, frameOf, listPart, nodeId, recordPart, spaceId, textPart, uint } from './fields.ts'
 import type { FrameCodecs, Part } from './fields.ts'
-import type { PresenceStatement } from './frame.ts'
+import type { PresenceUpdate } from './frame.ts'
 
 const leftMs: Part<number> = { ...uint, read: (reader) => reader.uint(limits.presenceMs) }
 
@@ -17,13 +17,13 @@ const value: Part<Uint8Array> = {
   read(reader) {
     const bytes = reader.bin()
     bounded(bytes.length, limits.presenceBytes, 'bytes of a presence')
-    // Check the value, because this node may pass it on.
+    // Validate the value, because this node may forward it.
     if (bytes.length > 0) decodeValue(bytes)
     return bytes
   },
 }
 
-const statement = recordPart<PresenceStatement>({
+const update = recordPart<PresenceUpdate>({
   node: nodeId,
   agent: textPart(limits.agentBytes, 'bytes of an agent'),
   version: uint,
@@ -34,6 +34,6 @@ const statement = recordPart<PresenceStatement>({
 export const presenceFrames: FrameCodecs<'presence'> = {
   presence: frameOf('presence', 0x2a, {
     space: spaceId,
-    statements: listPart(statement, limits.framePresences, 'statements'),
+    statements: listPart(update, limits.framePresences, 'statements'),
   }),
 }

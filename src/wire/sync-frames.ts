@@ -1,4 +1,7 @@
-/** Frames of anti-entropy: greeting, vectors, chains, the tree; and the request for budget rights. */
+/**
+ * Codecs for the anti-entropy frames (digests, version vectors, hash chains and snapshot transfer), and for the request
+ * for budget rights.
+ */
 import { assert } from '../base/assert.ts'
 import { hexOfWord, idText } from '../base/bytes.ts'
 import { limits } from '../base/limits.ts'
@@ -32,10 +35,10 @@ import {
   writeVarint,
 } from './fields.ts'
 import type { FrameCodecs } from './fields.ts'
-import type { ChainHead, Fork, Head, LinkRun, SpaceId, VectorEntry } from './frame.ts'
+import type { ChainHead, Fork, Head, ChainHashRun, SpaceId, VectorEntry } from './frame.ts'
 
-/** The size of space, context, root and flags. The count follows, in as many bytes as it needs. */
-const greetingHead = 3 * idBytes + 1
+/** The size of a digest's space, context, root and flags. The count follows, in as many bytes as it needs. */
+const digestHeaderBytes = 3 * idBytes + 1
 
 /** Writes a number big-endian, without leading zero bytes. */
 function writeShortest(writer: Writer, value: number): void {
@@ -101,64 +104,66 @@ function readChains<D extends Dot>(reader: Reader, dots: readonly D[]): (D & { r
   return dots.map((dot, at) => ({ ...dot, chain: chains.subarray(chainBytes * at, chainBytes * (at + 1)) }))
 }
 
-/** Writes the heads at which a fork ends: [index of the head, seq, at, link, …]. */
+/** Writes the forks of the heads: [index of the head, seq, at, chain hash, …]. */
 function writeForks(writer: Writer, heads: readonly ChainHead[]): void {
   const forked = [...heads.entries()].filter(([, { fork }]) => fork !== undefined)
   writer.array(4 * forked.length)
-  for (const [place, { fork }] of forked) {
+  for (const [index, { fork }] of forked) {
     const { seq, at, link } = fork as Fork
-    writer.number(place)
+    writer.number(index)
     writer.number(seq)
     writer.number(at)
     writeBytes(writer, link, linkBytes)
   }
 }
 
-/** Reads arrays like [index of the head, …], whose heads are in order. `read` gets the rest of each group. */
-function readPlaced<H>(
+/**
+ * Reads an array of groups [index of the head, …], in ascending order of index. `read` consumes the rest of each group.
+ */
+function readPerHead<H>(
   reader: Reader,
   heads: readonly H[],
   items: number,
-  read: (head: H, place: number) => void,
+  read: (head: H, index: number) => void,
 ): void {
   const length = reader.array()
   if (length % items !== 0) reader.fail('incomplete facts about a head')
   let next = 0
   for (let left = length; left > 0; left -= items) {
-    const place = reader.uint()
-    const head = heads[place]
-    if (head === undefined || place < next) return reader.fail('facts without a head')
-    next = place + 1
-    read(head, place)
+    const index = reader.uint()
+    const head = heads[index]
+    if (head === undefined || index < next) return reader.fail('facts without a head')
+    next = index + 1
+    read(head, index)
   }
 }
 
 function readForks<T extends ChainHead>(reader: Reader, heads: T[]): T[] {
-  readPlaced(reader, heads, 4, (head, place) => {
+  readPerHead(reader, heads, 4, (head, index) => {
     const seq = reader.uint()
     const at = reader.uint()
     if (seq < 1 || at < seq || at > head.seq) reader.fail('a fork out of range')
-    heads[place] = { ...head, fork: { seq, at, link: readBytes(reader, linkBytes) } }
+    heads[index] = { ...head, fork: { seq, at, link: readBytes(reader, linkBytes) } }
   })
   return heads
 }
 
-/** Writes [index of the head, from, links, …]. */
-function writeLinks(writer: Writer, heads: readonly ChainHead[], runs: readonly LinkRun[]): void {
-  const places = new Map(heads.map(({ origin }, place) => [origin, place]))
+/** Writes [index of the head, from, chain hashes, …]. */
+function writeChainHashRuns(writer: Writer, heads: readonly ChainHead[], runs: readonly ChainHashRun[]): void {
+  const indexes = new Map(heads.map(({ origin }, index) => [origin, index]))
   writer.array(3 * runs.length)
   for (const { origin, from, links } of byOrigin(runs)) {
-    const place = places.get(origin)
-    assert(place !== undefined && links.length % linkBytes === 0, 'links of a head, 8 bytes each')
-    writer.number(place)
+    const index = indexes.get(origin)
+    assert(index !== undefined && links.length % linkBytes === 0, 'links of a head, 8 bytes each')
+    writer.number(index)
     writer.number(from)
     writer.bin(links)
   }
 }
 
-function readLinks(reader: Reader, heads: readonly ChainHead[]): LinkRun[] {
-  const runs: LinkRun[] = []
-  readPlaced(reader, heads, 3, ({ origin, seq }) => {
+function readChainHashRuns(reader: Reader, heads: readonly ChainHead[]): ChainHashRun[] {
+  const runs: ChainHashRun[] = []
+  readPerHead(reader, heads, 3, ({ origin, seq }) => {
     const from = reader.uint()
     const links = reader.bin()
     if (links.length % linkBytes !== 0) reader.fail('an incomplete link')
@@ -168,36 +173,36 @@ function readLinks(reader: Reader, heads: readonly ChainHead[]): LinkRun[] {
   return runs
 }
 
-/** Writes the chain hashes before the heads: [index of the head, links, …]. */
+/** Writes the chain hashes that precede the heads: [index of the head, chain hashes, …]. */
 function writeTrails(writer: Writer, heads: readonly Head[]): void {
   const trails = [...heads.entries()].filter(([, { links }]) => links !== undefined)
   writer.array(2 * trails.length)
-  for (const [place, { seq, links }] of trails) {
+  for (const [index, { seq, links }] of trails) {
     const { length } = links as Uint8Array
     assert(length > 0 && length % linkBytes === 0 && length / linkBytes < seq, 'links before a head, 8 bytes each')
-    writer.number(place)
+    writer.number(index)
     writer.bin(links as Uint8Array)
   }
 }
 
 function readTrails(reader: Reader, heads: Head[]): Head[] {
-  readPlaced(reader, heads, 2, (head, place) => {
+  readPerHead(reader, heads, 2, (head, index) => {
     const links = reader.bin()
     if (links.length === 0 || links.length % linkBytes !== 0) reader.fail('an incomplete link')
     if (links.length / linkBytes >= head.seq) reader.fail('links before the first delta')
-    heads[place] = { ...head, links }
+    heads[index] = { ...head, links }
   })
   return heads
 }
 
 /**
- * Writes the heads of an offer as five fields:
+ * Writes the heads of a snapshot as five fields:
  * - a sorted table of all origins that are heads or occur in a context,
- * - their sequences, or 0 for an origin that is no head,
+ * - their sequences, or 0 for an origin that is not a head,
  * - the chain hashes of the heads,
  * - the times of the heads,
- * - for each head, in the given order, [index of the head, gap, sequence, …]: the dots in which its context differs from the
- *   previous one. The gap counts the origins of the table between this dot and the previous dot.
+ * - for each head, in the given order, [index of the head, gap, sequence, …]: the dots in which its context differs
+ *   from the previous one. The gap counts the origins of the table between this dot and the previous dot.
  */
 function writeHeads(writer: Writer, space: SpaceId, heads: readonly Head[]): void {
   const sorted = byOrigin(heads)
@@ -211,7 +216,7 @@ function writeHeads(writer: Writer, space: SpaceId, heads: readonly Head[]): voi
   assert(dots <= limits.frameDots, 'a frame holds no more dots than the limit')
   for (const { context } of sorted) for (const { origin } of context) if (!seqs.has(origin)) seqs.set(origin, 0)
   const origins = [...seqs.keys()].sort()
-  const places = new Map(origins.map((origin, place) => [origin, place]))
+  const indexes = new Map(origins.map((origin, index) => [origin, index]))
   writeTable(writer, space, origins)
   writer.array(origins.length)
   for (const origin of origins) writer.number(seqs.get(origin) as number)
@@ -219,16 +224,16 @@ function writeHeads(writer: Writer, space: SpaceId, heads: readonly Head[]): voi
   writer.array(sorted.length)
   for (const { time } of sorted) writer.number(time)
   writer.array(sorted.length)
-  const placeOfHead = new Map(sorted.map(({ origin }, place) => [origin, place]))
-  for (const { origin: told, context } of heads) {
+  const headIndexes = new Map(sorted.map(({ origin }, index) => [origin, index]))
+  for (const { origin: headOrigin, context } of heads) {
     writer.array(1 + 2 * context.length)
-    writer.number(placeOfHead.get(told) as number)
+    writer.number(headIndexes.get(headOrigin) as number)
     let next = 0
     for (const { origin, seq } of byOrigin(context)) {
-      const place = places.get(origin) as number
-      writer.number(place - next)
+      const index = indexes.get(origin) as number
+      writer.number(index - next)
       writer.number(seq)
-      next = place + 1
+      next = index + 1
     }
   }
 }
@@ -238,22 +243,22 @@ function readHeads(reader: Reader): { space: SpaceId; sorted: Head[]; order: num
   const { space, origins } = readSortedTable(reader)
   const seqs = readSeqs(reader, origins.length, 0)
   const named = seqs.map((seq) => seq > 0)
-  const places = [...seqs.keys()].filter((place) => seqs[place] !== 0)
+  const headIndexes = [...seqs.keys()].filter((index) => seqs[index] !== 0)
   const heads = readChains(
     reader,
-    places.map((place) => ({ origin: origins[place] as OriginId, seq: seqs[place] as number })),
+    headIndexes.map((index) => ({ origin: origins[index] as OriginId, seq: seqs[index] as number })),
   )
-  if (reader.array() !== places.length) reader.fail('the numbers of heads and times differ')
-  const times = places.map(() => reader.uint())
-  if (reader.array() !== places.length) reader.fail('the numbers of heads and contexts differ')
+  if (reader.array() !== headIndexes.length) reader.fail('the numbers of heads and times differ')
+  const times = headIndexes.map(() => reader.uint())
+  if (reader.array() !== headIndexes.length) reader.fail('the numbers of heads and contexts differ')
   let dots = 0
   const sorted: Head[] = []
   const order: number[] = []
-  for (let told = 0; told < places.length; told++) {
+  for (let position = 0; position < headIndexes.length; position++) {
     const items = reader.array() - 1
     if (items < 0 || items % 2 !== 0) reader.fail('an incomplete dot')
     dots = bounded(dots + items / 2, limits.frameDots, 'dots of a frame')
-    const at = reader.uint(places.length - 1)
+    const at = reader.uint(headIndexes.length - 1)
     if (sorted[at] !== undefined) reader.fail('two contexts for one head')
     const context: Dot[] = []
     let next = 0
@@ -262,7 +267,7 @@ function readHeads(reader: Reader): { space: SpaceId; sorted: Head[]; order: num
       const origin = origins[other]
       if (origin === undefined) reader.fail('an origin that is not in the table')
       const seq = reader.uint()
-      if (seq === 0 && told === 0) reader.fail('a sequence below 1')
+      if (seq === 0 && position === 0) reader.fail('a sequence below 1')
       context.push({ origin, seq })
       named[other] = true
       next = other + 1
@@ -292,7 +297,7 @@ export const syncFrames: FrameCodecs<
     fields: 1,
     write(writer, { space, context, root, count, durable, catchingUp, answer }) {
       assert(context.length === idBytes && root.length === idBytes, 'digests of a greeting have 8 bytes')
-      writer.binHeader(greetingHead + shortestLength(count))
+      writer.binHeader(digestHeaderBytes + shortestLength(count))
       writeHex(writer, space)
       writer.raw(context)
       writer.raw(root)
@@ -301,12 +306,12 @@ export const syncFrames: FrameCodecs<
     },
     read(reader) {
       const bytes = reader.bin()
-      const length = bytes.length - greetingHead
+      const length = bytes.length - digestHeaderBytes
       if (length < 1 || length > 7) reader.fail('a greeting of the wrong length')
-      const flags = bytes[greetingHead - 1] as number
+      const flags = bytes[digestHeaderBytes - 1] as number
       let count = 0
-      for (let at = greetingHead; at < bytes.length; at++) count = count * 0x100 + (bytes[at] as number)
-      if (length > 1 && bytes[greetingHead] === 0) reader.fail('a number that is longer than needed')
+      for (let at = digestHeaderBytes; at < bytes.length; at++) count = count * 0x100 + (bytes[at] as number)
+      if (length > 1 && bytes[digestHeaderBytes] === 0) reader.fail('a number that is longer than needed')
       if (count > Number.MAX_SAFE_INTEGER) reader.fail('a number out of range')
       return {
         kind: 'greeting',
@@ -356,7 +361,7 @@ export const syncFrames: FrameCodecs<
     code: 0x1a,
     fields: 2,
     write: (writer, { space, vector }) => writeDots(writer, space, vector),
-    // Sequence 0 withdraws an earlier statement: the disk now has nothing of the origin.
+    // Sequence 0 withdraws an earlier report: the disk now has nothing from that origin.
     read(reader) {
       const { space, dots } = readDots(reader, 0)
       return { kind: 'stored', space, vector: dots }
@@ -380,13 +385,13 @@ export const syncFrames: FrameCodecs<
       writeFlags(writer, answer)
       writeChains(writer, sorted)
       writeForks(writer, sorted)
-      writeLinks(writer, sorted, links)
+      writeChainHashRuns(writer, sorted, links)
     },
     read(reader) {
       const { space, dots } = readDots(reader, 1)
       const flags = readFlags(reader)
       const heads = readForks(reader, readChains(reader, dots))
-      return { kind: 'chains', space, heads, links: readLinks(reader, heads), answer: (flags & 1) !== 0 }
+      return { kind: 'chains', space, heads, links: readChainHashRuns(reader, heads), answer: (flags & 1) !== 0 }
     },
   },
   'tree-ask': {
@@ -426,8 +431,8 @@ export const syncFrames: FrameCodecs<
     },
     read(reader) {
       const { space, sorted, order } = readHeads(reader)
-      const whole = readTrails(reader, readForks(reader, sorted))
-      const heads = order.map((at) => whole[at] as Head)
+      const complete = readTrails(reader, readForks(reader, sorted))
+      const heads = order.map((at) => complete[at] as Head)
       const session = reader.uint()
       const buckets = reader.bin()
       bounded(8 * buckets.length, limits.leafSumBytes / 8, 'buckets')

@@ -21,12 +21,12 @@ export const alterations: Readonly<Record<string, Alteration>> = {
       {
         file: 'src/node/machine/links.ts',
         from: "this.outputs.push({ kind: 'send', link, bytes })",
-        to: "this.outputs.push({ kind: 'send', link, bytes: laterPacket(bytes) })",
+        to: "this.outputs.push({ kind: 'send', link, bytes: withUnknownFrame(bytes) })",
       },
       {
         file: 'src/node/machine/links.ts',
-        from: "import { briefMinor, encodePackets, protocol } from '../../wire/codec.ts'",
-        to: "import { briefMinor, encodePackets, protocol } from '../../wire/codec.ts'\nimport { laterPacket } from '../../../packages/testing/sim/packets.ts'",
+        from: "import type { Frame, Hello, NodeId, SpaceId } from '../../wire/frame.ts'",
+        to: "import { withUnknownFrame } from '../../../packages/testing/sim/packets.ts'\nimport type { Frame, Hello, NodeId, SpaceId } from '../../wire/frame.ts'",
       },
     ],
   },
@@ -67,15 +67,21 @@ export const alterations: Readonly<Record<string, Alteration>> = {
   },
   'same-fence': {
     says: 'gives a new holder the fence of the previous one',
-    edits: [{ file: 'src/crdt/types/claim.ts', from: '(held?.fence ?? 0) + 1', to: '(held?.fence ?? 1)' }],
+    edits: [
+      {
+        file: 'src/crdt/types/claim.ts',
+        from: 'const fence = live?.fence ?? (lease?.fence ?? 0) + 1',
+        to: 'const fence = live?.fence ?? lease?.fence ?? 1',
+      },
+    ],
   },
   'done-twice': {
     says: 'forgets its answers, and applies a write twice if its answer was lost',
     edits: [
       {
         file: 'src/service/sessions.ts',
-        from: 'const kept = this.#rows.get(rowOf(number))?.get(number)',
-        to: 'const kept = undefined as Kept | undefined',
+        from: 'const retained = this.#rows.get(rowOf(number))?.get(number)',
+        to: 'const retained = undefined as RetainedResponse | undefined',
       },
     ],
   },

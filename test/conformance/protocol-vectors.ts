@@ -16,13 +16,13 @@ import { identityOf } from '../../src/node/security/identity.ts'
 import { MapRows, cellsOf, commit, openReplica } from '../support/replica/rows.test-kit.ts'
 import type { Replica } from '../../src/replica/replica.ts'
 import type { Space } from '../../src/replica/space.ts'
-import { digest, leafOf } from '../../src/replica/tree.ts'
+import { digestSibling, leafOf } from '../../src/replica/tree.ts'
 import { Handshake, type HandshakeOutput } from '../../src/transport/handshake.ts'
 import { keyPairOf, sealsOf } from '../../src/transport/primitives.ts'
-import { briefOf } from '../../src/wire/brief.ts'
+import { encodeCompactDelta } from '../../src/wire/brief.ts'
 import { decodePacket, encodePacket } from '../../src/wire/codec.ts'
 import type { ChainHead, Frame, NodeId } from '../../src/wire/frame.ts'
-import { shortNameOf, spaceIdOf } from '../../src/wire/names.ts'
+import { originHashHex, spaceIdOf } from '../../src/wire/names.ts'
 
 const ascii = (text: string): Uint8Array => new TextEncoder().encode(text)
 const words = (some: Iterable<number>): string[] => Array.from(some, (word) => word.toString(16).padStart(8, '0'))
@@ -55,14 +55,14 @@ function names(): unknown {
       ['überblick', 70_000],
     ].map(([name, generation]) => ({ name, generation, id: spaceIdOf(name as string, generation as number) })),
     fleets: ['default', 'überblick'].map((name) => ({ name, id: fleetIdOf(name) })),
-    origins: [a, b].map((origin) => ({ origin, short: shortNameOf(origin) })),
+    origins: [a, b].map((origin) => ({ origin, short: originHashHex(origin) })),
     leaves: ['t-42', 'überblick', '😀'].map((key) => ({ key, leaf: leafOf(key) })),
   }
 }
 
 function siblings(): unknown {
   const sibling = { origin: a, seq: 3, time: nowMs * 2048, agent: 'agent-7', value: encodeValue('doing'), expires: 0 }
-  digest('t-42', cellKey(2, pathOf(['status'])), sibling)
+  digestSibling('t-42', cellKey(2, pathOf(['status'])), sibling)
   return [
     {
       key: 't-42',
@@ -123,7 +123,10 @@ function space(): unknown {
     context: toHex(held.history.contextDigest()),
     root: words(root.subarray(0, 4)),
     count: root[4],
-    brief: { ...last, form: toHex(briefOf(decodeDelta(a, last.seq, body), body, held.history.ranks) ?? body) },
+    brief: {
+      ...last,
+      form: toHex(encodeCompactDelta(decodeDelta(a, last.seq, body), body, held.history.ranks) ?? body),
+    },
     snapshot: toHex(encodeSnapshot(held.vector, cellsOf(rows, held))),
   }
 }
@@ -258,7 +261,7 @@ function frames(): Frame[] {
       kind: 'vector',
       space: id,
       entries: dots
-        .map(({ origin, seq }) => ({ origin: shortNameOf(origin), seq }))
+        .map(({ origin, seq }) => ({ origin: originHashHex(origin), seq }))
         .sort((one, other) => (one.origin < other.origin ? -1 : 1)),
       form: 'short',
       answer: false,

@@ -13,10 +13,10 @@ import type { Cells, CrdtType } from '../../src/crdt/type.ts'
 import { typeOf } from '../../src/crdt/types/all-types.ts'
 import { keysOf, readCase, type Case } from '../../src/conflicts/record/case.ts'
 import { caseType } from '../../src/conflicts/record/case-type.ts'
-import { lastOf, threadIn } from '../../src/conflicts/record/thread.ts'
+import { latestDecisions, readDecisionHistory } from '../../src/conflicts/record/thread.ts'
 import { purgeType } from '../../src/replica/purge-record.ts'
-import { handlingOf, queueType, usualDueMs } from '../../src/conflicts/record/case-queue.ts'
-import { lostRulesIn, rulesIn, rulesType } from '../../src/conflicts/rule-set.ts'
+import { readTriageState, queueType, defaultDueMs } from '../../src/conflicts/record/case-queue.ts'
+import { listLostRuleSets, readRuleSet, rulesType } from '../../src/conflicts/rule-set.ts'
 import { clash, set } from '../support/conflicts/conflicts.test-kit.ts'
 import { beginPurge } from '../../src/replica/purge.ts'
 import { taken, type Target } from './target.ts'
@@ -63,21 +63,21 @@ function conflict(): Known {
 }
 
 const readers: ReadonlyMap<TypeId, (cells: Cells) => unknown> = new Map<TypeId, (cells: Cells) => unknown>([
-  [rulesType.id, (cells) => [rulesIn(cells), lostRulesIn(cells)]],
+  [rulesType.id, (cells) => [readRuleSet(cells), listLostRuleSets(cells)]],
   [purgeType.id, (cells) => purgeType.read(cells)],
   [
     caseType.id,
     (cells) => {
-      lastOf(threadIn(cells))
+      latestDecisions(readDecisionHistory(cells))
       const found = readCase('id', cells)
-      return found && [keysOf(found), handlingOf(found, cells, cells, usualDueMs, 0)]
+      return found && [keysOf(found), readTriageState(found, cells, cells, defaultDueMs, 0)]
     },
   ],
   [
     queueType.id,
     (cells) => {
       const { case: about, cells: its } = (made ??= conflict())
-      return handlingOf(about, its, cells, usualDueMs, 0)
+      return readTriageState(about, its, cells, defaultDueMs, 0)
     },
   ],
 ])

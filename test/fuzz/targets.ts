@@ -14,12 +14,12 @@ import { checkUpdate } from '../../src/crdt/types/yjs-check.ts'
 import { editing as yjsEditing } from '../support/crdt/types/yjs-edits.test-model.ts'
 import { anyValue, workload } from '../../packages/testing/sim/crdt-workload.ts'
 import { Ranks } from '../../src/replica/ranks.ts'
-import { readSpaceFacts } from '../../src/replica/space.ts'
+import { readSpaceIdentity } from '../../src/replica/space.ts'
 import { readSum, writeSum } from '../../src/replica/tree.ts'
 import { crc32c, maskCrc } from '../../src/store/crc32c.ts'
-import { unlessRefused } from '../../src/base/bounded-reader.ts'
+import { catchRejection } from '../../src/base/bounded-reader.ts'
 import { readLevelLog, snappyDecode } from '../../src/store/level-files.ts'
-import { briefOf, isBrief, wholeOf } from '../../src/wire/brief.ts'
+import { encodeCompactDelta, isCompactDelta, expandCompactDelta } from '../../src/wire/brief.ts'
 import { decodePacket, encodePackets, protocol } from '../../src/wire/codec.ts'
 import type { Frame } from '../../src/wire/frame.ts'
 import { framesOfKind } from '../support/wire/frames.test-kit.ts'
@@ -130,11 +130,11 @@ const ranks = new Ranks(new Map(origins.map((origin) => [origin, deltaSeq])))
 
 const brief: Target = {
   name: 'brief delta',
-  corpus: () => history().deltas.map((one) => briefOf(one, encodeDelta(one), ranks) as Uint8Array),
+  corpus: () => history().deltas.map((one) => encodeCompactDelta(one, encodeDelta(one), ranks) as Uint8Array),
   run(bytes) {
-    if (!isBrief(bytes)) return 'not brief'
+    if (!isCompactDelta(bytes)) return 'not brief'
     try {
-      return wholeOf(bytes, origins[0], ranks, new Map()) === undefined ? 'unread' : taken
+      return expandCompactDelta(bytes, origins[0], ranks, new Map()) === undefined ? 'unread' : taken
     } catch (error) {
       return refusal(error, 'malformed')
     }
@@ -228,7 +228,7 @@ const spaceRow: Target = {
   corpus: () => [encodeValue(['tasks', 1, 0]).subarray(1), encodeValue(['é😀', 70_000]).subarray(1)],
   run(bytes) {
     try {
-      readSpaceFacts(1, bytes)
+      readSpaceIdentity(1, bytes)
     } catch (error) {
       return refusal(error, 'malformed')
     }
@@ -270,7 +270,7 @@ const snappy: Target = {
   ],
   run(bytes) {
     try {
-      const found = unlessRefused(() => snappyDecode(bytes))
+      const found = catchRejection(() => snappyDecode(bytes))
       if ('refused' in found) return found.refused
     } catch (error) {
       if (!(error instanceof RangeError) || error.message.startsWith('Invalid')) throw error

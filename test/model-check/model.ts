@@ -11,7 +11,15 @@
 import { equalBytes } from '../../src/base/bytes.ts'
 import { hasDot } from '../../src/crdt/merge-cell.ts'
 import type { CellWrite } from '../../src/crdt/delta.ts'
-import { covers, nodeOf, originId, raise, type Dot, type OriginId, type ReadonlyVector } from '../../src/crdt/dot.ts'
+import {
+  covers,
+  nodeOf,
+  originId,
+  joinVector,
+  type Dot,
+  type OriginId,
+  type ReadonlyVector,
+} from '../../src/crdt/dot.ts'
 import { encodeSnapshot, State } from '../support/crdt/state.test-model.ts'
 import {
   applied,
@@ -168,7 +176,7 @@ export class Protocol {
     const next = this.receive(node, entry)
     if (!this.#has('a chunk carries the whole vector of its sender')) return next
     const state = next.live.state.clone()
-    raise(state.vector, sender.live.state.vector)
+    joinVector(state.vector, sender.live.state.vector)
     return { ...next, live: { ...next.live, state, heads: new Map([...next.live.heads, ...sender.live.heads]) } }
   }
 
@@ -190,7 +198,7 @@ export class Protocol {
       return { ...other, live: { ...other.live, acks } }
     })
     const promised = new Map(node.promised)
-    raise(promised, vector)
+    joinVector(promised, vector)
     return [{ ...node, promised }, ...told]
   }
 
@@ -234,7 +242,7 @@ export class Protocol {
     let { snapshot } = target
     if (this.#has('the vector of a snapshot is read after its cells')) {
       const state = snapshot.state.clone()
-      raise(state.vector, sender.disk.state.vector)
+      joinVector(state.vector, sender.disk.state.vector)
       snapshot = { ...snapshot, state, heads: sender.disk.heads }
     }
     return { ...node, live: { ...node.live, target: { ...target, snapshot, staged } } }
@@ -269,7 +277,7 @@ export class Protocol {
     state.merge(theirs, (key) => staged.has(key))
     // The contexts of all origins come with the vector.
     state.merge(snapshot.state, () => false)
-    raise(state.vector, mine)
+    joinVector(state.vector, mine)
     const news = [...vector].filter(([origin, seq]) => seq > seqOf(mine, origin))
     const heads = new Map([...live.heads, ...news.map(([origin]) => [origin, headOf(snapshot, origin)] as const)])
     const trails = new Map([...live.trails, ...this.#trailsOf(snapshot, news)])

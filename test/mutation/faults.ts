@@ -56,8 +56,8 @@ export const faults: readonly Fault[] = [
   {
     name: 'crdt: a put forgets which of the siblings it saw',
     file: 'src/crdt/change.ts',
-    find: 'if (this.#own(sibling) || hasDot(dots, sibling)) continue',
-    replace: 'if (this.#own(sibling) || dots.length > 0) continue',
+    find: 'if (this.#isOwnDot(sibling) || hasDot(dots, sibling)) continue',
+    replace: 'if (this.#isOwnDot(sibling) || dots.length > 0) continue',
     tests: crdt,
   },
   {
@@ -119,15 +119,15 @@ export const faults: readonly Fault[] = [
   {
     name: 'crdt: a claim acquired anew takes the old fence',
     file: 'src/crdt/types/claim.ts',
-    find: 'live?.fence ?? (held?.fence ?? 0) + 1',
-    replace: 'live?.fence ?? held?.fence ?? 1',
+    find: 'const fence = live?.fence ?? (lease?.fence ?? 0) + 1',
+    replace: 'const fence = live?.fence ?? lease?.fence ?? 1',
     tests: crdt,
   },
   {
     name: 'crdt: a claim goes by its end alone',
     file: 'src/crdt/types/claim.ts',
-    find: 'held.ttlMs - change.unchangedMs(held.sibling)',
-    replace: 'held.ttlMs',
+    find: 'const leftMs = Math.min(lease.until - change.nowMs, lease.ttlMs - change.unchangedMs(lease.sibling))',
+    replace: 'const leftMs = Math.min(lease.until - change.nowMs, lease.ttlMs)',
     tests: crdt,
   },
   {
@@ -140,8 +140,8 @@ export const faults: readonly Fault[] = [
   {
     name: 'replica: a delta is taken under a dot that is not its own',
     file: 'src/replica/replica.ts',
-    find: "if (!follows(delta, space.history.chainOf(dot.origin))) return 'forked'",
-    replace: "if (!follows(delta, space.history.chainOf(dot.origin)) && body.length === 0) return 'forked'",
+    find: "if (!extendsChain(delta, space.history.chainOf(dot.origin))) return 'forked'",
+    replace: "if (!extendsChain(delta, space.history.chainOf(dot.origin)) && body.length === 0) return 'forked'",
     tests: replica,
   },
   {
@@ -182,29 +182,29 @@ export const faults: readonly Fault[] = [
   {
     name: 'replica: the log counts as stored what is only in memory',
     file: 'src/replica/log.ts',
-    find: 'return this.#storedBefore ?? this.seq - this.#waiting.length',
+    find: 'return this.#storedBefore ?? this.seq - this.#pending.length',
     replace: 'return this.seq',
     tests: replica,
   },
   {
     name: 'replica: pruning ignores the cut',
     file: 'src/replica/prune.ts',
-    find: 'const isStable = cut.isStable(space, log, segment.last)',
-    replace: 'const isStable = cut.isStable(space, log, segment.last) || segment.last > 0',
+    find: 'const isStable = frontier.isStable(space, log, segment.last)',
+    replace: 'const isStable = frontier.isStable(space, log, segment.last) || segment.last > 0',
     tests: replica,
   },
   {
     name: 'ready batches: one that is stored takes the next one along',
     file: 'src/replica/log.ts',
-    find: 'Math.min(this.#taken, Math.max(0, seq - (this.seq - this.#waiting.length)))',
-    replace: 'this.#taken',
+    find: 'const count = Math.min(this.#inFlight, Math.max(0, seq - (this.seq - this.#pending.length)))',
+    replace: 'const count = this.#inFlight',
     tests: replica,
   },
   {
     name: 'ready batches: a prepared batch is written after the node has ended',
     file: 'src/node/storage/commits.ts',
-    find: 'ready !== undefined && this.#end === undefined',
-    replace: 'ready !== undefined',
+    find: 'inFlight = ready !== undefined && this.#fatalError === undefined ? this.#send(ready) : undefined',
+    replace: 'inFlight = ready !== undefined ? this.#send(ready) : undefined',
     tests: ['src/node/storage/commits'],
   },
   {
@@ -280,8 +280,8 @@ export const faults: readonly Fault[] = [
   {
     name: 'forks: the own log is not applied on top of a snapshot that took the place of the cells',
     file: 'src/replica/readopt.ts',
-    find: 'if (!astray(delta) && space.history.ready(delta))',
-    replace: 'if (delta.seq < 0)',
+    find: 'if (!onLosingBranch(delta) && space.history.ready(delta)) replica.receive(space, delta, body, nowMs)',
+    replace: 'if (delta.seq < 0) replica.receive(space, delta, body, nowMs)',
     tests: forks,
   },
   {
@@ -322,8 +322,8 @@ export const faults: readonly Fault[] = [
   {
     name: 'store: the checksums inside tables are not verified',
     file: 'src/store/level-files.ts',
-    find: 'if (maskCrc(crc32c(bytes, offset, stop + 1)) !== word(bytes, stop + 1))',
-    replace: 'if (bytes.length < 0)',
+    find: "if (maskCrc(crc32c(bytes, offset, stop + 1)) !== readUint32(bytes, stop + 1)) return 'a block has a wrong checksum'",
+    replace: "if (bytes.length < 0) return 'a block has a wrong checksum'",
     tests: store,
   },
   ...conflictFaults,
@@ -344,8 +344,9 @@ export const faults: readonly Fault[] = [
   {
     name: 'sim: a delta does not say all that its writer had seen',
     file: 'src/replica/history.ts',
-    find: 'if (!own) this.#news.add(origin)\n    else if',
-    replace: 'if (!own) {\n      if (seq % 3 !== 0) this.#news.add(origin)\n    } else if',
+    find: 'if (!own) this.#advancedSinceWrite.add(origin)\n    else if (this.#advancedSinceWrite.size > 0) this.#advancedSinceWrite.clear()',
+    replace:
+      'if (!own) {\n      if (seq % 3 !== 0) this.#advancedSinceWrite.add(origin)\n    } else if (this.#advancedSinceWrite.size > 0) this.#advancedSinceWrite.clear()',
     tests: fleet,
   },
   {
@@ -372,8 +373,8 @@ export const faults: readonly Fault[] = [
   {
     name: 'sim: a claim acquired anew takes the old fence',
     file: 'src/crdt/types/claim.ts',
-    find: 'live?.fence ?? (held?.fence ?? 0) + 1',
-    replace: 'live?.fence ?? held?.fence ?? 1',
+    find: 'const fence = live?.fence ?? (lease?.fence ?? 0) + 1',
+    replace: 'const fence = live?.fence ?? lease?.fence ?? 1',
     tests: fleet,
   },
 ]

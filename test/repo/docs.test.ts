@@ -17,14 +17,14 @@ import { daemon, skein } from '../support/cli/cli.test-kit.ts'
 import { connect } from '../../packages/client/index.ts'
 import { commonOptions, nodeOptions, usageOf, type Options } from '../../packages/cli/command.ts'
 import { commands } from '../../packages/cli/commands/all-commands.ts'
-import { commandIn, parse } from '../../packages/cli/parse.ts'
+import { matchCommand, parse } from '../../packages/cli/parse.ts'
 import { types } from '../../src/crdt/types/all-types.ts'
 import { ruleKinds } from '../../src/conflicts/rules/all-rules.ts'
 import { variableOf, flagOf, settingNames, settings, type Setting } from '../../packages/cli/config.ts'
-import { buckets, metricPrefix, metricTable, type MetricFacts } from '../../packages/cli/observe/metrics.ts'
+import { buckets, metricPrefix, metricTable, type MetricDefinition } from '../../packages/cli/observe/metrics.ts'
 import { statusOf } from '../../src/service/problem.ts'
 import { toolSets } from '../../src/service/mcp/server.ts'
-import { openForm } from '../../src/node/open/open.ts'
+import { openOptionsSchema } from '../../src/node/open/open.ts'
 import { rules } from '../simulation/rules.ts'
 import { startBucketServer } from '../support/bucket.test-kit.ts'
 import { playSession, wordsOf } from './docs-session.ts'
@@ -265,7 +265,7 @@ describe('generated tables', () => {
   }
 
   function metricRows(): string {
-    const rows = Object.entries<MetricFacts>(metricTable).map(
+    const rows = Object.entries<MetricDefinition>(metricTable).map(
       ([name, { kind, labels, help }]) =>
         `| \`${metricPrefix}${name}\` | ${kind} | ${labels.map((label) => `\`${label}\``).join(' ')} | ${help} |\n`,
     )
@@ -273,7 +273,7 @@ describe('generated tables', () => {
   }
 
   function bucketRows(): string {
-    const rows = Object.entries<MetricFacts>(metricTable).flatMap(([name, { buckets: scale }]) =>
+    const rows = Object.entries<MetricDefinition>(metricTable).flatMap(([name, { buckets: scale }]) =>
       scale === undefined ? [] : [`| \`${metricPrefix}${name}\` | ${buckets[scale].join(', ')} |\n`],
     )
     return `| histogram | upper bounds in seconds |\n| --- | --- |\n${rows.join('')}`
@@ -400,7 +400,7 @@ describe('the documents', () => {
         )
         if (program !== 'skein' || words[0] === '--version') continue
         try {
-          const found = commandIn(words, commands)
+          const found = matchCommand(words, commands)
           if (found === undefined) throw new Error('there is no such command')
           parse(found.command, found.rest)
         } catch (error) {
@@ -412,7 +412,7 @@ describe('the documents', () => {
   })
 
   test('every option of openNode is in the table of docs/reference/library.md', async () => {
-    const known = Object.keys(openForm['properties'] as object)
+    const known = Object.keys(openOptionsSchema['properties'] as object)
     const table = /^\| Option \|[\s\S]*?\n\n/m.exec(await read('docs/reference/library.md'))?.[0] ?? ''
     const named = [...table.matchAll(/^\| (.*?) \|/gm)].flatMap(([, cell = '']) => cell.match(/\w+/g) ?? [])
     expect(known).toContain('memory')

@@ -6,9 +6,9 @@ import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
 import { parse } from 'yaml'
 import { workingFleet } from '../support/cli/fleet.test-kit.ts'
-import { usualDueMs } from '../../src/conflicts/record/case-queue.ts'
+import { defaultDueMs } from '../../src/conflicts/record/case-queue.ts'
 import { temporary } from '../support/service/http/server.test-kit.ts'
-import { metricPrefix, metricTable, type MetricFacts } from '../../packages/cli/observe/metrics.ts'
+import { metricPrefix, metricTable, type MetricDefinition } from '../../packages/cli/observe/metrics.ts'
 
 const folder = join(import.meta.dirname, '../../deploy/monitoring')
 const read = (path: string): string => readFileSync(join(folder, path), 'utf8')
@@ -34,7 +34,7 @@ describe('metrics', () => {
   const used = [...alerts, ...queries].flatMap(({ expr }) => expr.match(selector) ?? [])
 
   test('every metric and label in alerts and panels exists', () => {
-    const table: Readonly<Record<string, MetricFacts>> = metricTable
+    const table: Readonly<Record<string, MetricDefinition>> = metricTable
     const unknown = used.filter((one) => {
       const [, name = '', labels = ''] = /^(\w+)(?:\{(.*)\})?$/.exec(one) ?? []
       if (!name.startsWith(metricPrefix)) return false
@@ -61,7 +61,7 @@ describe('alerts', () => {
   test('a conflict is overdue after the usual time for its severity', () => {
     const { expr = '' } = alerts.find(({ alert }) => alert === 'SkeinDecisionOverdue') ?? {}
     const limits = [...expr.matchAll(/severity="(\w+)"\} > (\d+)/g)].map(([, severity, s]) => [severity, Number(s)])
-    const { low: _, ...due } = usualDueMs
+    const { low: _, ...due } = defaultDueMs
     expect(limits).toEqual(Object.entries(due).map(([severity, ms]) => [severity, ms / 1000]))
   })
 

@@ -6,7 +6,7 @@
 import { expect, test } from 'vitest'
 import { Agenda } from '../../src/base/agenda.ts'
 import { prng } from '../../src/base/prng.ts'
-import type { KnownClaims } from '../../src/tasks/claims.ts'
+import type { LockHistory } from '../../src/tasks/claims.ts'
 import { SkeinError } from '../../src/base/errors.ts'
 import { Claimant, SimulatedArbiter } from './arbiter.ts'
 
@@ -72,7 +72,7 @@ function play(seed: number): { readonly wrong: string | undefined; readonly take
     const { claims } = claimants[host] as Claimant
     const held = claimants[host]?.has(task) === true ? claims.held(task) : undefined
     if (held !== undefined) return work(host, task, held.number)
-    const has: KnownClaims['has'] = (attempt) => known[host]?.has(attempt) === true
+    const has: LockHistory['has'] = (attempt) => known[host]?.has(attempt) === true
     claimants[host]?.perform(claims.take(task, { number: 0, has }), (answer) => {
       if ('why' in answer) return
       taken++

@@ -4,7 +4,7 @@
  */
 import type { Scene } from '../../packages/testing/sim/checker.ts'
 import type { Prng } from '../../src/base/prng.ts'
-import { Claims } from '../../src/tasks/claims.ts'
+import { TaskLocks } from '../../src/tasks/claims.ts'
 import { FleetArbiter, noAnswer } from '../../src/tasks/fleet-arbiter.ts'
 import type { ArbiterId } from '../../src/replica/arbiter-record.ts'
 import type { Announcement, Pause, Reply, ArbiterRequest, Stored } from '../../src/tasks/fleet-arbiter.ts'
@@ -131,7 +131,7 @@ export interface ClaimantOptions {
 
 /** Drives the claims of one run of a node, as `src/node/tasks/exclusive-work.ts` does. */
 export class Claimant {
-  readonly claims: Claims
+  readonly claims: TaskLocks
   readonly fleet: FleetArbiter
   readonly #options: ClaimantOptions
   #names = 0
@@ -155,7 +155,7 @@ export class Claimant {
       isMember: () => true,
     })
     const clocks = (): Clocks => ({ steadyMs: steadyMs(), wallMs: steadyMs() })
-    this.claims = new Claims({ node, sessionMs, arbiter: this.fleet, clocks, unique })
+    this.claims = new TaskLocks({ node, sessionMs, arbiter: this.fleet, clocks, unique })
     this.#tick()
     this.#operate()
   }
@@ -171,7 +171,7 @@ export class Claimant {
   }
 
   /** The claims, as far as this node may use them now. */
-  use(): Claims {
+  use(): TaskLocks {
     this.#look()
     if (this.fleet.refusal !== undefined) throw this.fleet.refusal
     return this.claims

@@ -1,6 +1,6 @@
 /** The simulator's record of every delta that was ever written. It does not depend on any disk. */
 import { hash128, lanes } from '../../src/base/hash.ts'
-import { advanceChain, follows, startChain, type Chain, type Delta } from '../../src/crdt/delta.ts'
+import { advanceChain, extendsChain, startChain, type Chain, type Delta } from '../../src/crdt/delta.ts'
 import type { Dot, OriginId, ReadonlyVector, Vector } from '../../src/crdt/dot.ts'
 import type { Space } from '../../src/replica/space.ts'
 import type { Scene } from '../../packages/testing/sim/checker.ts'
@@ -52,7 +52,7 @@ export class SpaceChronicle {
   write(delta: Delta, body: Uint8Array, fault: string | undefined): KnownDelta | undefined {
     let known = this.#byOrigin.get(delta.origin)
     if (known === undefined) this.#byOrigin.set(delta.origin, (known = []))
-    const before = known[delta.seq - 2]?.find((one) => follows(delta, one.chain))
+    const before = known[delta.seq - 2]?.find((one) => extendsChain(delta, one.chain))
     if (delta.seq > 1 && before === undefined) return undefined
     const chain = before?.chain.slice() ?? startChain(this.#space.name, this.#space.generation, delta.origin)
     advanceChain(chain, body)

@@ -6,19 +6,19 @@ import { SkeinError } from '../../src/base/errors.ts'
 import { covers, type Dot, type ReadonlyVector } from '../../src/crdt/dot.ts'
 import { pathOf } from '../../src/crdt/merge-cell.ts'
 import { record } from '../../src/crdt/types/record.ts'
-import { placeOf } from '../../src/tasks/rotation.ts'
+import { rendezvousRank } from '../../src/tasks/rotation.ts'
 import type { MachineEvent } from '../../src/node/machine/input-output.ts'
-import type { SpaceHolder } from '../../src/node/machine/holders.ts'
+import type { ReplicaMember } from '../../src/node/machine/holders.ts'
 import type { Space } from '../../src/replica/space.ts'
 import { addTask } from '../../src/tasks/attempts.ts'
-import { knownClaims } from '../../src/tasks/claims.ts'
+import { lockHistoryOf } from '../../src/tasks/claims.ts'
 import type {
   DispatcherOperation,
   DispatcherOutput,
   WritingSpace,
   AppliedTransaction,
 } from '../../src/tasks/dispatcher/dispatcher-host.ts'
-import { claimName } from '../../src/tasks/dispatcher/exclusive-tasks.ts'
+import { lockName } from '../../src/tasks/dispatcher/exclusive-tasks.ts'
 import { TaskDispatcher } from '../../src/tasks/dispatcher/task-dispatcher.ts'
 import { idOfTask } from '../../src/tasks/task.ts'
 import type { NodeId } from '../../src/wire/frame.ts'
@@ -28,7 +28,7 @@ import type { Claimant } from './arbiter.ts'
 import { drive, type Carry } from './drive.ts'
 import type { Effects } from './effects.ts'
 import { taskOf } from './entries.ts'
-import type { Host, Life } from '../../packages/testing/sim/host.ts'
+import type { Host, NodeRun } from '../../packages/testing/sim/host.ts'
 import { spend } from './provider.ts'
 
 /** As on a real node: `newsMs` in src/node/node.ts. */
@@ -54,7 +54,7 @@ export class DispatcherDriver {
   readonly host: Host
   readonly space: Space
   readonly stage: Effects
-  readonly #life: Life
+  readonly #life: NodeRun
   /** Keys of tasks that a step of the machine has changed. */
   readonly #changed = new Set<string>()
   readonly #waits = new Map<object, Reply>()
@@ -67,7 +67,7 @@ export class DispatcherDriver {
   #news: { readonly absence: number; isHere: boolean } | undefined
   #hasMoney: boolean
 
-  constructor(stage: Effects, host: Host, life: Life, space: Space) {
+  constructor(stage: Effects, host: Host, life: NodeRun, space: Space) {
     const { scene } = stage
     this.stage = stage
     this.host = host
@@ -83,7 +83,7 @@ export class DispatcherDriver {
       clocks: () => ({ steadyMs: scene.now, wallMs: host.nowMs }),
       read: (key) => taskOf(space, key),
       place: (key) =>
-        placeOf(
+        rendezvousRank(
           node,
           this.#members.map((one) => one.node),
           key,
@@ -111,7 +111,7 @@ export class DispatcherDriver {
   }
 
   /** Members that hold the space and seem alive to this node. */
-  get #members(): readonly SpaceHolder[] {
+  get #members(): readonly ReplicaMember[] {
     return this.#life.machine.holders?.of(this.space) ?? []
   }
 
@@ -319,11 +319,11 @@ export class DispatcherDriver {
 
   /** The operator frees the claim of a node whose last attempt was lost with its disk. */
   release(key: string): void {
-    const { last, lastBy } = this.stage.claim(claimName(this.space.name, this.space.generation, key))
+    const { last, lastBy } = this.stage.claim(lockName(this.space.name, this.space.generation, key))
     if (last === undefined || lastBy === undefined) return
     const knows = ({ replica }: Host): boolean => {
       const space = replica?.find(this.space.name)
-      return space !== undefined && knownClaims(taskOf(space, key)).has(last)
+      return space !== undefined && lockHistoryOf(taskOf(space, key)).has(last)
     }
     if (this.stage.scene.holders(this.space.name).some(knows)) return
     const released = (): void => this.stage.scene.count('effect: a claim was released')

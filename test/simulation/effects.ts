@@ -8,10 +8,10 @@ import type { MachineEvent } from '../../src/node/machine/input-output.ts'
 import type { Space } from '../../src/replica/space.ts'
 import { addTask, type TaskEntry } from '../../src/tasks/attempts.ts'
 import { decideTask } from '../../src/tasks/decisions.ts'
-import { claimName } from '../../src/tasks/dispatcher/exclusive-tasks.ts'
-import { entryIn } from '../../src/tasks/dispatcher/task-entry.ts'
+import { lockName } from '../../src/tasks/dispatcher/exclusive-tasks.ts'
+import { openTaskEntry } from '../../src/tasks/dispatcher/task-entry.ts'
 import type { ArbiterId } from '../../src/replica/arbiter-record.ts'
-import { phaseOf, type Question } from '../../src/tasks/phase.ts'
+import { phaseOf, type Escalation } from '../../src/tasks/phase.ts'
 import type { Outcome, TakenTask } from '../../src/tasks/task-operations.ts'
 import { idOfTask, keyOfTask, taskName, taskPrefix, undoId } from '../../src/tasks/task.ts'
 import { Claimant, SimulatedArbiter } from './arbiter.ts'
@@ -21,7 +21,7 @@ import { compareWithBook, type Order as CheckedOrder } from './checkers/effects.
 import { isUndoUnknown, taskOf } from './entries.ts'
 import { checkMarks, checkQuestions, jobs } from './jobs.ts'
 import { Worker } from './worker.ts'
-import type { Host, Life } from '../../packages/testing/sim/host.ts'
+import type { Host, NodeRun } from '../../packages/testing/sim/host.ts'
 import { kinds, leaseMs, Provider, spend, type Kind, type Thing } from './provider.ts'
 
 /** Tasks of each kind. */
@@ -53,7 +53,7 @@ export class Effects implements Checker {
   readonly names: readonly string[]
   readonly #chance: Prng
   readonly #arbiter: SimulatedArbiter
-  readonly #claimants = new Map<Life, Claimant>()
+  readonly #claimants = new Map<NodeRun, Claimant>()
   /** By order: the highest fence under which its provider was called. */
   readonly #fences = new Map<string, number>()
   readonly #workers = new Map<Host, Map<Space, Worker>>()
@@ -103,7 +103,7 @@ export class Effects implements Checker {
     }
   }
 
-  claimantOf(host: Host, life: Life): Claimant {
+  claimantOf(host: Host, life: NodeRun): Claimant {
     let claimant = this.#claimants.get(life)
     if (claimant !== undefined) return claimant
     claimant = new Claimant({
@@ -156,7 +156,7 @@ export class Effects implements Checker {
   #checkOwners({ name, generation }: Space, key: string): void {
     const { scene } = this
     if (this.#claimants.size === 0) return
-    const claim = claimName(name, generation, key)
+    const claim = lockName(name, generation, key)
     const nodes = scene.hosts.flatMap(({ index, node, current: life }) => {
       return life !== undefined && this.#claimants.get(life)?.has(claim) === true ? [{ index, node }] : []
     })
@@ -211,7 +211,9 @@ export class Effects implements Checker {
 
   /** Undefined if the node cannot write now. */
   #change<T>(host: Host, { key, space }: Order, work: (entry: TaskEntry) => T): T | undefined {
-    return this.isAwake(host) ? this.#workerOf(host, space)?.write((tx) => work(entryIn(tx, key)))?.result : undefined
+    return this.isAwake(host)
+      ? this.#workerOf(host, space)?.write((tx) => work(openTaskEntry(tx, key)))?.result
+      : undefined
   }
 
   /** Somebody acts now and then, after at least so long. */
@@ -287,7 +289,7 @@ export class Effects implements Checker {
 
   opened(host: Host): void {
     this.#workers.delete(host)
-    this.#tick(host, host.current as Life)
+    this.#tick(host, host.current as NodeRun)
   }
 
   /** Nodes that never return do nothing outside either. */
@@ -300,14 +302,14 @@ export class Effects implements Checker {
   }
 
   /** Continues in this process, unless it has ended. After it stood still, its timers run before it reads what arrived meanwhile. */
-  resume(host: Host, life: Life, run: () => void): void {
+  resume(host: Host, life: NodeRun, run: () => void): void {
     if (host.current !== life || this.#isGone(host)) return
     const thawMs = host.frozenUntil - 1
     if (this.scene.now < thawMs) this.scene.plan(thawMs, () => this.resume(host, life, run))
     else run()
   }
 
-  #tick(host: Host, life: Life): void {
+  #tick(host: Host, life: NodeRun): void {
     const { scene } = this
     if (host.current !== life || this.#isGone(host)) return
     if (scene.now >= host.frozenUntil) {
@@ -319,7 +321,7 @@ export class Effects implements Checker {
     scene.plan(Math.max(scene.now + tickMs, host.frozenUntil), () => this.#tick(host, life))
   }
 
-  applied(host: Host, _life: Life, { space, delta }: Parameters<NonNullable<Checker['applied']>>[2]): void {
+  applied(host: Host, _life: NodeRun, { space, delta }: Parameters<NonNullable<Checker['applied']>>[2]): void {
     const worker = this.#workers.get(host)?.get(space)
     if (worker === undefined) return
     const keys = new Set([...delta.writes, ...delta.clears].map(({ key }) => key))
@@ -330,7 +332,7 @@ export class Effects implements Checker {
     if (event.kind === 'word') this.#workers.get(host)?.get(event.report.space)?.told(event.report)
   }
 
-  merged(host: Host, _life: Life, space: Space): void {
+  merged(host: Host, _life: NodeRun, space: Space): void {
     const worker = this.#workers.get(host)?.get(space)
     for (const key of worker === undefined ? [] : this.keysIn(space)) worker?.changed(key)
   }
@@ -373,7 +375,7 @@ export class Effects implements Checker {
   }
 }
 
-function answerTo({ why, options }: Question, things: readonly Thing[], chance: Prng): string {
+function answerTo({ why, options }: Escalation, things: readonly Thing[], chance: Prng): string {
   const last = things.at(-1)
   if (why === 'unknown' && last !== undefined) return `done ${last.receipt}`
   return why === 'twice' ? 'keep' : chance.pick(options.slice(1))

@@ -2,10 +2,10 @@
 import { record } from '../../src/crdt/types/record.ts'
 import type { Space } from '../../src/replica/space.ts'
 import { phaseOf } from '../../src/tasks/phase.ts'
-import { idOfTask, keyOfTask, taskIn, undoId, type Task } from '../../src/tasks/task.ts'
+import { idOfTask, keyOfTask, parseTask, undoId, type Task } from '../../src/tasks/task.ts'
 
 export function taskOf(space: Pick<Space, 'entry'>, key: string): Task | undefined {
-  return taskIn(record.read(space.entry(key).cells(record.id)))
+  return parseTask(record.read(space.entry(key).cells(record.id)))
 }
 
 /** Somebody has to say whether a thing of the task was taken back. */

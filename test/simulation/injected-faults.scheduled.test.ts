@@ -2,7 +2,7 @@
  * Every checker must find the faults that it exists for. Each test plants one fault in correct code and names the
  * rule that must be reported.
  */
-import { Holders } from '../../src/node/machine/holders.ts'
+import { ReplicaSets } from '../../src/node/machine/holders.ts'
 import { afterEach, expect, test, vi } from 'vitest'
 import { ChangeSet } from '../../src/crdt/change.ts'
 import { budget } from '../../src/crdt/types/budget.ts'
@@ -11,7 +11,7 @@ import type { TypeOperation } from '../../src/crdt/type.ts'
 import { caseType, type DecisionInput } from '../../src/conflicts/record/case-type.ts'
 import { dotName } from '../../src/conflicts/dots.ts'
 import type { Branch } from '../../src/conflicts/record/case.ts'
-import { Finder } from '../../src/conflicts/find/finder.ts'
+import { ConflictDetector } from '../../src/conflicts/find/finder.ts'
 import { Machine } from '../../src/node/machine/machine.ts'
 import type { Input, MachineConfig, Output } from '../../src/node/machine/input-output.ts'
 import { Conflicts } from '../../src/conflicts/conflicts.ts'
@@ -23,10 +23,10 @@ import { decodePacket, encodePacket } from '../../src/wire/codec.ts'
 import type { Frame } from '../../src/wire/frame.ts'
 import { allCheckers } from './checkers/all-checkers.ts'
 import { runSeed } from './campaign.test-kit.ts'
-import { StandingClaims } from '../../src/replica/standing-claims.ts'
+import { ClaimAges } from '../../src/replica/standing-claims.ts'
 import { SpaceChronicle } from './chronicle.ts'
 import { SimDisk } from '../../packages/testing/sim/disk.ts'
-import type { Driven } from '../../packages/testing/sim/host.ts'
+import type { DrivenMachine } from '../../packages/testing/sim/host.ts'
 import { storyOf, type SimOptions } from '../../packages/testing/sim/options.ts'
 import type { Rule } from './rules.ts'
 import type { Action, Story } from '../../packages/testing/sim/story.ts'
@@ -57,7 +57,7 @@ function between(
   config: MachineConfig,
   handle: (machine: Machine, input: Input, nowMs: number) => readonly Output[],
   written: (outputs: readonly Output[]) => readonly Output[] = (outputs) => outputs,
-): Driven {
+): DrivenMachine {
   const machine = new Machine(config)
   return {
     replica: machine.replica,
@@ -70,7 +70,7 @@ function between(
 }
 
 /** A machine that only puts out what `reports` selects. */
-function reporting(config: MachineConfig, reports: (output: Output) => boolean): Driven {
+function reporting(config: MachineConfig, reports: (output: Output) => boolean): DrivenMachine {
   const selected = (outputs: readonly Output[]): readonly Output[] => outputs.filter(reports)
   return between(config, (machine, input, nowMs) => selected(machine.handle(input, nowMs)), selected)
 }
@@ -81,7 +81,7 @@ test('without a planted fault there are no violations', () => {
 
 test('alive: a machine that throws', () => {
   let left = 200
-  const makeMachine = (config: MachineConfig): Driven =>
+  const makeMachine = (config: MachineConfig): DrivenMachine =>
     between(config, (machine, input, nowMs) => {
       if (left-- === 0) throw new TypeError('planted')
       return machine.handle(input, nowMs)
@@ -90,7 +90,7 @@ test('alive: a machine that throws', () => {
 })
 
 test('alive: a machine that requests the same timer forever', () => {
-  const makeMachine = (config: MachineConfig): Driven => {
+  const makeMachine = (config: MachineConfig): DrivenMachine => {
     const driven = between(config, (machine, input, nowMs) => machine.handle(input, nowMs))
     return { ...driven, wakeAt: 0 }
   }
@@ -100,7 +100,7 @@ test('alive: a machine that requests the same timer forever', () => {
 test('a node that never sends requested cells does not prevent the others from converging', () => {
   const isKept = ({ kind }: Frame): boolean => kind === 'tree-offer' || kind === 'tree-cells' || kind === 'tree-ack'
   let kept = 0
-  const makeMachine = (config: MachineConfig): Driven =>
+  const makeMachine = (config: MachineConfig): DrivenMachine =>
     between(config, (machine, input, nowMs) => {
       const outputs = machine.handle(input, nowMs)
       if (!config.address.endsWith('-0')) return outputs
@@ -122,7 +122,7 @@ test('a node that never sends requested cells does not prevent the others from c
 })
 
 test('contract: a machine that continues a scan which was never started', () => {
-  const makeMachine = (config: MachineConfig): Driven =>
+  const makeMachine = (config: MachineConfig): DrivenMachine =>
     between(config, (machine, input, nowMs) => {
       const outputs = machine.handle(input, nowMs)
       return input.kind === 'stored' ? [...outputs, { kind: 'more', scan: 99 }] : outputs
@@ -132,7 +132,7 @@ test('contract: a machine that continues a scan which was never started', () => 
 
 test('bounds: a machine that does not wait for a slow link', () => {
   const bytes = new Uint8Array(900_000)
-  const makeMachine = (config: MachineConfig): Driven =>
+  const makeMachine = (config: MachineConfig): DrivenMachine =>
     between(config, (machine, input, nowMs) => {
       const outputs = machine.handle(input, nowMs)
       const more: Output[] = []
@@ -155,7 +155,7 @@ test('acknowledged: a sync that does not sync', () => {
 })
 
 test('equal vectors: a root that depends on the node', () => {
-  const makeMachine = (config: MachineConfig): Driven =>
+  const makeMachine = (config: MachineConfig): DrivenMachine =>
     reporting(config, (change) => {
       if (change.kind !== 'applied') return true
       const { root } = change.space.tree
@@ -176,7 +176,8 @@ test('rebuild: a root that is equal on all nodes but not the sum of the cells', 
 })
 
 test('one dot: a node that continues as the same origin after losing its last writes', () => {
-  const makeMachine = (config: MachineConfig): Driven => new Machine({ ...config, incarnation: '0000000000000001' })
+  const makeMachine = (config: MachineConfig): DrivenMachine =>
+    new Machine({ ...config, incarnation: '0000000000000001' })
   expect(broken('one dot', 40, story, { makeMachine })).toContain('one dot')
 })
 
@@ -188,14 +189,14 @@ test('causal: a delta that is applied before what its writer had seen', () => {
 })
 
 test('watchers: a delta that is not reported to watchers', () => {
-  const makeMachine = (config: MachineConfig): Driven =>
+  const makeMachine = (config: MachineConfig): DrivenMachine =>
     reporting(config, (change) => change.kind !== 'applied' || change.own || change.delta.seq % 5 !== 0)
   const found = broken('watchers', 5, story, { makeMachine })
   expect([...found].some((rule) => rule === 'watchers' || rule === 'causal')).toBe(true)
 })
 
 test('watchers: a vector that changes by itself', () => {
-  const makeMachine = (config: MachineConfig): Driven =>
+  const makeMachine = (config: MachineConfig): DrivenMachine =>
     between(config, (machine, input, nowMs) => {
       const outputs = machine.handle(input, nowMs)
       const space = machine.replica.find('space-0')
@@ -258,7 +259,7 @@ test('disks: applied writes are reported as stored', () => {
 })
 
 test('alarms: a node that reports damage without any', () => {
-  const makeMachine = (config: MachineConfig): Driven =>
+  const makeMachine = (config: MachineConfig): DrivenMachine =>
     between(config, (machine, input, nowMs) => {
       const outputs = machine.handle(input, nowMs)
       const [space] = machine.replica.spaces
@@ -270,7 +271,7 @@ test('alarms: a node that reports damage without any', () => {
 })
 
 test('alarms: a protocol error over a network without faults', () => {
-  const makeMachine = (config: MachineConfig): Driven =>
+  const makeMachine = (config: MachineConfig): DrivenMachine =>
     between(config, (machine, input, nowMs) =>
       machine.handle(input.kind === 'message' ? { ...input, bytes: input.bytes.subarray(1) } : input, nowMs),
     )
@@ -316,17 +317,17 @@ const clashing = (seed: number): Story =>
   )
 
 test('conflicts: all nodes forget some of the conflicts that they find', () => {
-  const { applied } = Object.getOwnPropertyDescriptors(Finder.prototype)
-  vi.spyOn(Finder.prototype, 'applied').mockImplementation(function (this: Finder, ...args) {
+  const { applied } = Object.getOwnPropertyDescriptors(ConflictDetector.prototype)
+  vi.spyOn(ConflictDetector.prototype, 'applied').mockImplementation(function (this: ConflictDetector, ...args) {
     return (applied.value?.call(this, ...args) ?? []).filter(({ id }) => id > '8')
   })
   expect(broken('conflicts', 6, clashing)).toContain('conflicts')
 })
 
 test('conflicts: a case gets a branch that conflicts with no other', () => {
-  const { applied } = Object.getOwnPropertyDescriptors(Finder.prototype)
+  const { applied } = Object.getOwnPropertyDescriptors(ConflictDetector.prototype)
   let last: Branch | undefined
-  vi.spyOn(Finder.prototype, 'applied').mockImplementation(function (this: Finder, ...args) {
+  vi.spyOn(ConflictDetector.prototype, 'applied').mockImplementation(function (this: ConflictDetector, ...args) {
     return (applied.value?.call(this, ...args) ?? []).map((finding) => {
       const branches = new Map(finding.branches)
       if (last !== undefined) branches.set(dotName(last), last)
@@ -376,12 +377,12 @@ test('told: a node claims to have notified somebody but has not', () => {
 })
 
 test('told: each node believes to be the only one', () => {
-  vi.spyOn(Holders.prototype, 'of').mockReturnValue([])
+  vi.spyOn(ReplicaSets.prototype, 'of').mockReturnValue([])
   expect(broken('told', 12, telling)).toContain('told')
 })
 
 test('clocks: claims that only end by the wall clock', () => {
-  vi.spyOn(StandingClaims.prototype, 'unchangedMs').mockReturnValue(-Infinity)
+  vi.spyOn(ClaimAges.prototype, 'unchangedMs').mockReturnValue(-Infinity)
   const make = (seed: number): Story => {
     const { options, actions } = story(seed, { types: ['claim'], keysOfType: 2 }, writesOnly)
     return { options: { ...options, skewMs: options.skewMs.map((_, at) => (at === 0 ? 3_600_000 : 0)) }, actions }
@@ -400,7 +401,7 @@ test('rest: a node that never stops sending', () => {
   // A frame of an unknown kind, which is skipped.
   const greeting = new Uint8Array(505)
   greeting.set([0x92, 0x3e, 0xc5, 0x01, 0xf4])
-  const makeMachine = (config: MachineConfig): Driven => {
+  const makeMachine = (config: MachineConfig): DrivenMachine => {
     const links = new Set<number>()
     return between(config, (machine, input, nowMs) => {
       if (input.kind === 'opened') links.add(input.link)
@@ -413,7 +414,7 @@ test('rest: a node that never stops sending', () => {
 })
 
 test('converges: a node that ignores all messages', () => {
-  const makeMachine = (config: MachineConfig): Driven =>
+  const makeMachine = (config: MachineConfig): DrivenMachine =>
     between(config, (machine, input, nowMs) =>
       config.address.endsWith('-1') && input.kind === 'message' ? [] : machine.handle(input, nowMs),
     )
@@ -423,7 +424,7 @@ test('converges: a node that ignores all messages', () => {
 test('determinism: a machine with its own random source', () => {
   let calls = 0
   const incarnationOf = (): string => (calls++ + Date.now()).toString(16).padStart(16, '0')
-  const makeMachine = (config: MachineConfig): Driven => new Machine({ ...config, incarnation: incarnationOf() })
+  const makeMachine = (config: MachineConfig): DrivenMachine => new Machine({ ...config, incarnation: incarnationOf() })
   const once = new World(story(3), { makeMachine }).run()
   const twice = new World(story(3), { makeMachine }).run()
   expect(once.trace).not.toBe(twice.trace)

@@ -5,7 +5,7 @@ import type { Input } from '../../src/node/machine/input-output.ts'
 import { Totals, missingMarks, runSeed } from './campaign.test-kit.ts'
 import { SimBatch, SimDisk } from '../../packages/testing/sim/disk.ts'
 import { Agenda } from '../../src/base/agenda.ts'
-import { SimNetwork, type NetworkStage, type Party } from '../../packages/testing/sim/network.ts'
+import { SimNetwork, type NetworkContext, type NetworkHost } from '../../packages/testing/sim/network.ts'
 import { drawOptions, faultClasses, storyOf } from '../../packages/testing/sim/options.ts'
 import { shrink } from '../../packages/testing/sim/shrink.ts'
 import { describe as describeAction, type Action, type ActionOf } from '../../packages/testing/sim/story.ts'
@@ -85,11 +85,11 @@ describe('the disk', () => {
 })
 
 /** Two parties that only record their inputs. */
-class Wire implements NetworkStage {
+class Wire implements NetworkContext {
   now = 0
   readonly counts: string[] = []
   readonly heard: [to: number, input: Input][] = []
-  readonly parties: Party[]
+  readonly parties: NetworkHost[]
   readonly network: SimNetwork
   readonly #agenda = new Agenda()
 
@@ -129,7 +129,7 @@ class Wire implements NetworkStage {
 
   /** Node 0 dials node 1; the link's number at node 1. */
   link(): number {
-    this.network.dial(this.parties[0] as Party, 2, 'sim://node-1')
+    this.network.dial(this.parties[0] as NetworkHost, 2, 'sim://node-1')
     this.until(this.now + 100)
     const [, opened] = this.heard.find(([to, input]) => to === 1 && input.kind === 'opened') ?? []
     if (opened?.kind !== 'opened') throw new Error('no link')
@@ -138,7 +138,7 @@ class Wire implements NetworkStage {
   }
 
   send(bytes: Uint8Array): void {
-    this.network.send(this.parties[0] as Party, 2, bytes)
+    this.network.send(this.parties[0] as NetworkHost, 2, bytes)
   }
 
   /** The first bytes of the messages that node 1 received. */
@@ -190,7 +190,7 @@ describe('the network', () => {
     const wire = new Wire()
     wire.link()
     wire.send(Uint8Array.of(7))
-    wire.network.close(wire.parties[0] as Party, 2)
+    wire.network.close(wire.parties[0] as NetworkHost, 2)
     wire.send(Uint8Array.of(8))
     wire.until(1_000)
     expect(wire.kinds(1)).toEqual(['message', 'closed'])
@@ -222,7 +222,7 @@ describe('the network', () => {
     const back = wire.link()
     wire.network.partition({ ...partition, oneWay: true, flapMs: 1_000 })
     wire.send(Uint8Array.of(1))
-    wire.network.send(wire.parties[1] as Party, back, Uint8Array.of(9))
+    wire.network.send(wire.parties[1] as NetworkHost, back, Uint8Array.of(9))
     wire.until(200)
     expect([wire.messages(), wire.kinds(0).filter((kind) => kind === 'message')]).toEqual([[], ['message']])
     wire.until(1_200)

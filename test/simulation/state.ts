@@ -3,8 +3,8 @@ import { assert } from '../../src/base/assert.ts'
 import { compareUtf8, equalBytes } from '../../src/base/bytes.ts'
 import { Reader } from '../../src/base/msgpack.ts'
 import { cellKey } from '../../src/crdt/change.ts'
-import { voidBecause, type Delta } from '../../src/crdt/delta.ts'
-import { covers, raise, type Dot, type OriginId, type Vector } from '../../src/crdt/dot.ts'
+import { voidReason, type Delta } from '../../src/crdt/delta.ts'
+import { covers, joinVector, type Dot, type OriginId, type Vector } from '../../src/crdt/dot.ts'
 import { hasDot, noSiblings, writeCell, type Path, type Siblings, type TypeId } from '../../src/crdt/merge-cell.ts'
 import { decodeSnapshot, encodeSnapshot } from '../../src/crdt/snapshot.ts'
 
@@ -21,7 +21,7 @@ export class State {
 
   /**
    * Applies a delta. Returns false if it was already known. Deltas must arrive in causal order: after the previous one of their
-   * origin, and after everything that their writer had seen. `isMet` overrides which dots count as seen.
+   * origin, and after everything that their writer had seen. `meetsRequirements` overrides which dots count as seen.
    */
   apply(delta: Delta, isMet: (dot: Dot) => boolean = (dot) => covers(this.vector, dot)): boolean {
     if (covers(this.vector, delta)) return false
@@ -30,8 +30,11 @@ export class State {
     let context = this.contexts.get(origin)
     if (context === undefined) this.contexts.set(origin, (context = new Map()))
     context.set(origin, seq - 1)
-    const isVoid = voidBecause(delta, context) !== undefined
-    raise(context, new Map(delta.context.filter((dot) => dot.origin !== origin).map((dot) => [dot.origin, dot.seq])))
+    const isVoid = voidReason(delta, context) !== undefined
+    joinVector(
+      context,
+      new Map(delta.context.filter((dot) => dot.origin !== origin).map((dot) => [dot.origin, dot.seq])),
+    )
     this.vector.set(origin, seq)
     if (isVoid) return true
     for (const { key, type, keep } of delta.clears) {

@@ -4,10 +4,10 @@
  */
 import { prng } from '../../src/base/prng.ts'
 import { IssuedTickets, decodeTicket, encodeTicket, goOn, ticketRow } from '../../src/node/fleet/origin-ticket.ts'
-import type { ArbiterAnswer, ArbiterAsk, NodeId } from '../../src/wire/frame.ts'
+import type { ArbiterResponseFrame, ArbiterRequestFrame, NodeId } from '../../src/wire/frame.ts'
 import type { Checker, Scene } from '../../packages/testing/sim/checker.ts'
 import { SimBatch } from '../../packages/testing/sim/disk.ts'
-import type { Host, Life } from '../../packages/testing/sim/host.ts'
+import type { Host, NodeRun } from '../../packages/testing/sim/host.ts'
 import type { SimOptions } from '../../packages/testing/sim/options.ts'
 import type { Action, Story } from '../../packages/testing/sim/story.ts'
 
@@ -56,11 +56,11 @@ export function withCopies({ options, actions }: Story): Story {
 export function tickets(scene: Scene): Checker {
   const chance = prng(scene.options.seed).fork(72)
   /** Each process has those that it issued in memory only. */
-  const issued = new WeakMap<Life, IssuedTickets>()
+  const issued = new WeakMap<NodeRun, IssuedTickets>()
   const waiting = new Map<number, (said: string | undefined) => void>()
   let asked = 0
 
-  const send = (host: Host, to: NodeId, frame: ArbiterAsk | ArbiterAnswer): void =>
+  const send = (host: Host, to: NodeId, frame: ArbiterRequestFrame | ArbiterResponseFrame): void =>
     host.ask((machine, nowMs) => machine.sendToMember?.(to, frame, nowMs))
 
   /** `then` is not called if the process has ended. */
@@ -75,7 +75,7 @@ export function tickets(scene: Scene): Checker {
     scene.plan(scene.now + waitMs, () => waiting.get(seq)?.(undefined))
   }
 
-  const answer = (host: Host, from: NodeId, { seq, value: shown }: ArbiterAsk): void => {
+  const answer = (host: Host, from: NodeId, { seq, value: shown }: ArbiterRequestFrame): void => {
     const life = host.current
     if (life === undefined) return
     const own = issued.get(life) ?? new IssuedTickets()
@@ -120,7 +120,7 @@ export function tickets(scene: Scene): Checker {
     look()
   }
 
-  const use = (host: Host, life: Life): void => {
+  const use = (host: Host, life: NodeRun): void => {
     const kept = host.current === life ? host.disk.get(ticketRow) : undefined
     if (kept === undefined) return
     const { replica, links } = life.machine

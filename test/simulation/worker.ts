@@ -6,12 +6,12 @@ import { covers, type Dot } from '../../src/crdt/dot.ts'
 import type { Space } from '../../src/replica/space.ts'
 import { isUnbalanced } from '../../src/tasks/dispatcher/charges.ts'
 import type { WritingSpace } from '../../src/tasks/dispatcher/dispatcher-host.ts'
-import { againMs, Working, type WorkStep } from '../../packages/world/calls.ts'
+import { workerRetryMs, AttemptProtocol, type WorkStep } from '../../packages/world/calls.ts'
 import { holderOf, phaseOf } from '../../src/tasks/phase.ts'
 import type { Outcome, TakenTask } from '../../src/tasks/task-operations.ts'
 import { keyOfTask, taskName } from '../../src/tasks/task.ts'
-import { isMet } from '../../packages/world/demands.ts'
-import type { Host, Life } from '../../packages/testing/sim/host.ts'
+import { meetsRequirements } from '../../packages/world/demands.ts'
+import type { Host, NodeRun } from '../../packages/testing/sim/host.ts'
 import type { Transaction } from '../../src/node/api/transaction.ts'
 import { beginningOf, DispatcherDriver } from './dispatcher-driver.ts'
 import type { Effects } from './effects.ts'
@@ -30,7 +30,7 @@ const ofUndo = { effect: { keyForMs: Number.MAX_SAFE_INTEGER } }
 export class Worker extends DispatcherDriver {
   readonly #writing: WritingSpace<Transaction>
 
-  constructor(stage: Effects, host: Host, life: Life, space: Space) {
+  constructor(stage: Effects, host: Host, life: NodeRun, space: Space) {
     super(stage, host, life, space)
     this.#writing = this.writing(`worker-${host.index}`)
     this.after(0, () => this.#next())
@@ -40,7 +40,7 @@ export class Worker extends DispatcherDriver {
     this.perform(
       this.dispatcher.next(this.#writing, this.stage.names, { waitMs }),
       (taken) => (taken === undefined ? this.after(0, () => this.#next()) : this.#begin(taken)),
-      () => this.after(againMs, () => this.#next()),
+      () => this.after(workerRetryMs, () => this.#next()),
     )
   }
 
@@ -53,7 +53,7 @@ export class Worker extends DispatcherDriver {
     if (holder !== taken.attempt) {
       scene.violate('tasks', `${key}: a worker gets attempt ${taken.attempt}, and its node knows that ${holder} has it`)
     }
-    const working = new Working(taken, () => scene.now)
+    const working = new AttemptProtocol(taken, () => scene.now)
     const over = (): void => {
       if (!working.isOver) this.after(0, () => this.#next())
       working.isOver = true
@@ -72,7 +72,7 @@ export class Worker extends DispatcherDriver {
       return drive(working.act({ ...kind, findAfterMs }), carryOut, end)
     }
     if (name.endsWith(':undo')) {
-      if (!isMet(ofUndo, taken.settings ?? {})) return end({ laterMs: 0, settings: ofUndo })
+      if (!meetsRequirements(ofUndo, taken.settings ?? {})) return end({ laterMs: 0, settings: ofUndo })
       return drive(working.act({ canFind: false, isKeyed: true, findAfterMs: 0 }), carryOut, end)
     }
     const { afterMs, outcome } = this.stage.outcomeOf(taken)

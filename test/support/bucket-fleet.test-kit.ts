@@ -9,8 +9,8 @@ import type { NodeId } from '../../src/wire/frame.ts'
 import { bucketIdOf } from '../../src/wire/names.ts'
 import { BucketPeer } from '../../src/transport/bucket/peer/peer.ts'
 import type { BucketOutput, BucketPeerConfig } from '../../src/transport/bucket/peer/input-output.ts'
-import type { BucketAnswer, BucketRequest } from '../../src/transport/bucket/peer/requests.ts'
-import type { ShortLived } from '../../src/transport/bucket/peer/writer-names.ts'
+import type { BucketResponse, BucketRequest } from '../../src/transport/bucket/peer/requests.ts'
+import type { ShortLivedMember } from '../../src/transport/bucket/peer/writer-names.ts'
 import type { ListedObject } from '../../src/transport/storage/storage.ts'
 
 export const address = 's3://b/p'
@@ -26,7 +26,7 @@ export class MemoryBucket {
   /** As a store that ignores conditions. */
   overwrites = false
 
-  answer(request: BucketRequest, nowMs: number): BucketAnswer {
+  answer(request: BucketRequest, nowMs: number): BucketResponse {
     this.requests++
     switch (request.method) {
       case 'get': {
@@ -121,7 +121,7 @@ class Side {
     for (const [link, { peer }] of this.#peers) this.#take(link, peer.handle({ kind: 'purge' }, nowMs), nowMs, [])
   }
 
-  #answer(request: BucketRequest, nowMs: number): BucketAnswer {
+  #answer(request: BucketRequest, nowMs: number): BucketResponse {
     const { bucket, faults } = this.#fleet
     const dice = this.#random.below(100)
     const failed = { kind: 'failed', error: new SkeinError('peer_unreachable', 'no answer') } as const
@@ -178,7 +178,7 @@ export class BucketFleet {
   }
 
   /** Returns the number of the new member. */
-  join(isHost: boolean, member?: ShortLived): number {
+  join(isHost: boolean, member?: ShortLivedMember): number {
     const { bench } = this
     const at = bench.machines.length
     const config = {

@@ -5,7 +5,7 @@ import { served, type Ask } from './service/http/server.test-kit.ts'
 import type { SpaceHandle } from '../../src/node/api/space-handle.ts'
 import type { SkeinNode } from '../../src/node/node.ts'
 import { openNode } from '../../src/node/open/open.ts'
-import { Keeper, keeperName, type KeeperOptions } from '../../packages/agents/keeper/keeper.ts'
+import { AgentController, keeperName, type KeeperOptions } from '../../packages/agents/keeper/keeper.ts'
 import type { AgentsSettings } from '../../packages/agents/keeper/settings.ts'
 
 export const soon = { timeout: 60_000, interval: 50 }
@@ -44,7 +44,7 @@ export async function openFleet(): Promise<Fleet> {
       const stop = new AbortController()
       const { signal } = stop
       const usual = { client, node: server.url, settings, systems, host, startedMs: Date.now(), folder: '', signal }
-      const ended = new Keeper({ ...usual, tell: () => undefined, ...more }).run()
+      const ended = new AgentController({ ...usual, tell: () => undefined, ...more }).run()
       ended.catch(() => undefined)
       const one: Running = {
         client,

@@ -7,9 +7,9 @@ import { DatabaseSync } from 'node:sqlite'
 import { fileURLToPath } from 'node:url'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { openNode } from '../../../src/index.ts'
-import { entryOf, indexed, memoryRecord } from '../../../packages/memory/layout.ts'
-import { modelEntry, storedVector, vectorField } from '../../../packages/memory/stored-vector.ts'
-import { packed } from '../../../packages/memory/vectors.ts'
+import { entryOf, toIndexedMemory, memoryRecord } from '../../../packages/memory/layout.ts'
+import { modelEntry, encodeEmbedding, vectorField } from '../../../packages/memory/stored-vector.ts'
+import { quantize } from '../../../packages/memory/vectors.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
 import { agent } from '../../service/mcp/suite.ts'
 import { heldMb } from '../../harness/measure.ts'
@@ -65,7 +65,7 @@ async function held(): Promise<number> {
 
 /** The part of a text that the model reads. */
 export function meaningOf({ about, text }: Omit<Text, 'vector'>): string {
-  const one = indexed(entryOf(about, 'fact'), memoryRecord({ about, key: 'fact', value: { text } }))
+  const one = toIndexedMemory(entryOf(about, 'fact'), memoryRecord({ about, key: 'fact', value: { text } }))
   return 'meaning' in one ? one.meaning : ''
 }
 
@@ -79,7 +79,7 @@ async function fill(texts: readonly Text[], dir: string): Promise<void> {
     await space.transact((tx) => {
       for (const [place, text] of texts.slice(from, from + 500).entries()) {
         const record = memoryRecord({ about: text.about, key: `fact-${from + place}`, value: { text: text.text } })
-        const vector = storedVector(model, meaningOf(text), packed(text.vector))
+        const vector = encodeEmbedding(model, meaningOf(text), quantize(text.vector))
         tx.record(entry(from + place, text)).replace({ ...record, [vectorField]: vector })
       }
     }).durable

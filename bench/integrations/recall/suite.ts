@@ -5,7 +5,7 @@
 import { readFileSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { prng } from '../../../src/base/prng.ts'
-import { packed } from '../../../packages/memory/vectors.ts'
+import { quantize } from '../../../packages/memory/vectors.ts'
 import { LocalModel } from '../../../packages/memory/node/local-model.ts'
 import { installPackages, versionsIn } from '../../convergence/competitors/packages.ts'
 import { inFolder } from '../../harness/temp-dir.ts'
@@ -126,7 +126,7 @@ function recallOn(name: string, says: string, conversations: () => readonly Conv
 /** `test/integration/node/recall.test.ts` searches with these vectors, because a test cannot wait for a model. */
 function writeVectors(vectors: ReadonlyMap<string, Float32Array>): void {
   const lines = Object.fromEntries(
-    [...vectors].map(([text, vector]) => [text, Buffer.from(packed(vector).buffer).toString('base64')]),
+    [...vectors].map(([text, vector]) => [text, Buffer.from(quantize(vector).buffer).toString('base64')]),
   )
   writeFileSync(new URL('vectors.json', import.meta.url), `${JSON.stringify(lines, undefined, 2)}\n`)
 }

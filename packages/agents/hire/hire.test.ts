@@ -1,7 +1,7 @@
 /** The cost of a look at all payments. `test/integration/agents/provisioning.test.ts` has the rest. */
 import { expect, test } from 'vitest'
 import { SpaceEntries } from '../keeper/entries.ts'
-import { Hire, type HireOptions } from './hire.ts'
+import { Provisioner, type ProvisionerOptions } from './hire.ts'
 
 /** The entries that are read to look at the payments of so many customers, if nothing has changed. */
 async function readFor(customers: number): Promise<number> {
@@ -34,19 +34,19 @@ async function readFor(customers: number): Promise<number> {
       for (const [key, value] of rows) if (key.startsWith(prefix)) yield { key, value }
     },
     // Nothing may be written.
-  } as unknown as HireOptions['space']
+  } as unknown as ProvisionerOptions['space']
   const entries = new SpaceEntries(space)
   for (const prefix of ['want/', 'seen/', 'pays/'])
     await entries.open(prefix, new AbortController().signal, () => undefined)
   let read = 0
-  const counted: HireOptions['entries'] = {
+  const counted: ProvisionerOptions['entries'] = {
     read: (key) => (read++, entries.read(key)),
     below: (prefix) => [...entries.below(prefix)].map((one) => (read++, one)),
     versionOf: (folder) => entries.versionOf(folder),
   }
-  const world = { task: () => undefined, question: () => undefined } as unknown as HireOptions['world']
-  const options = { client: {}, stripe: {}, payBack: undefined, mail: undefined } as unknown as HireOptions
-  const hiring = new Hire({ ...options, space, world, entries: counted })
+  const world = { task: () => undefined, question: () => undefined } as unknown as ProvisionerOptions['world']
+  const options = { client: {}, stripe: {}, payBack: undefined, mail: undefined } as unknown as ProvisionerOptions
+  const hiring = new Provisioner({ ...options, space, world, entries: counted })
   const common = { status: 'active', created: 1, cancel_at_period_end: false, metadata: {} }
   for (const { id, customer } of all)
     await hiring.see({ id, customer, ...common, items: { data: [{ id: 'si', quantity: 1, price }] } })

@@ -1,26 +1,26 @@
-/** All words that customers read. */
+/** All customer-facing text: emails and chat notices. */
 import { countText, durationText } from '../../../src/base/readable.ts'
 
-/** The reason for a letter. */
+/** The purpose of an email. */
 export type LetterKind = 'hello' | 'link' | 'slow' | 'until' | 'goodbye' | 'data'
 
-interface Facts {
+interface EmailFacts {
   readonly agent: string
-  /** The answer of the agent to its first task. */
+  /** The agent's reply to its first task. */
   readonly said: string
   /** The page on which the customer talks to the agent. */
   readonly chat: string | undefined
   /** The last day, such as `2027-01-22`. */
   readonly until: string
-  /** The page on which the customer can buy the same agent back. */
+  /** The page on which the customer can resubscribe and get the same agent back. */
   readonly back: string | undefined
   readonly keepMs: number
   readonly entries: number
 }
 
-type Words = (facts: Facts) => readonly [subject: string, text: string]
+type EmailTemplate = (facts: EmailFacts) => readonly [subject: string, text: string]
 
-const letters: Readonly<Record<LetterKind, Words>> = {
+const templates: Readonly<Record<LetterKind, EmailTemplate>> = {
   hello: ({ said, chat }) => [
     'Your agent is here',
     chat === undefined ? said : `${said}\n\nTalk to your agent here. The link is yours alone: ${chat}`,
@@ -41,13 +41,16 @@ const letters: Readonly<Record<LetterKind, Words>> = {
   ],
 }
 
-export function letterAbout(about: LetterKind, facts: Facts): { readonly subject: string; readonly text: string } {
-  const [subject, text] = letters[about](facts)
+export function composeEmail(
+  about: LetterKind,
+  facts: EmailFacts,
+): { readonly subject: string; readonly text: string } {
+  const [subject, text] = templates[about](facts)
   return { subject, text }
 }
 
-/** In the chat: why the agent takes no messages, and that one was not answered. */
-export const chatWords = {
+/** Chat notices: why the agent is not accepting messages, or that it failed to answer one. */
+export const chatNotices = {
   ended: 'Your subscription has ended, and your agent with it.',
   paused: 'Your agent is paused. You can write again when it goes on.',
   unpaid: 'Your agent waits for a payment. You can write again when it has arrived.',

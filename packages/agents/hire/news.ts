@@ -1,4 +1,7 @@
-/** Learns of payments. An event is only a reason to look, and only the answer to that look counts. So lost, late and repeated events do no harm. */
+/**
+ * Tracks payments through Stripe's webhooks and by polling. An event is only a hint to fetch the current state, and
+ * only that state counts, so lost, late and duplicate events are harmless.
+ */
 import { createHmac, timingSafeEqual } from 'node:crypto'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
@@ -7,40 +10,43 @@ import { sleep } from '../../../src/base/waiting/timers.ts'
 import { errorText } from '../../world/effect.ts'
 import type { Chat } from './chat.ts'
 
-interface NewsOptions {
+interface PaymentFeedOptions {
   readonly stripe: Stripe
   readonly signal: AbortSignal
-  readonly see: (one: Subscription) => Promise<void>
-  /** Looks at the payment that an event is about. */
+  readonly see: (subscription: Subscription) => Promise<void>
+  /** Fetches and processes the payment that an event refers to. */
   readonly look: (event: StripeEvent) => Promise<void>
   readonly tell: (line: string) => void
 }
 
-/** Stripe keeps them for 30 days, and allows 25 requests a second. */
+/** The polling interval for events. Stripe retains them for 30 days, and allows 25 requests per second. */
 const eventsEveryMs = 10_000
-/** As often as reconcilers look at everything. It finds payments whose events are lost, or come while the clock of this host is wrong. */
-const allEveryMs = 300_000
-/** Nothing says when a new event shows in the list. A guess. */
+/**
+ * The interval between full scans, the same as that of reconciler sweeps. A scan finds payments whose events were lost,
+ * or arrived while this host's clock was wrong.
+ */
+const fullScanEveryMs = 300_000
+/** How far back each poll reads, since the delay before a new event is listed is unspecified. Untuned. */
 const overlapS = 600
 const passMs = 120_000
-/** For so long Stripe lists events. */
-const listedS = 30 * 86_400
-/** Subscriptions show their last charge only, and most refunds and disputes are about older ones. */
+/** How long Stripe retains events. */
+const eventRetentionS = 30 * 86_400
+/** A subscription shows only its latest charge, but most refunds and disputes concern older ones. */
 const chargeEvents = ['charge.refunded', 'charge.dispute.created']
 const subscriptionEvents = ['created', 'updated', 'deleted', 'paused', 'resumed'].map(
   (name) => `customer.subscription.${name}`,
 )
 
-/** Resolves when the signal aborts. */
-export async function followPayments({ stripe, signal, see, look, tell }: NewsOptions): Promise<void> {
-  const known = new Set<string>()
-  const all = { status: 'all', 'expand[]': 'data.latest_invoice.charge' }
-  for (let allAtMs = -Infinity; !signal.aborted; await sleep(eventsEveryMs, signal).catch(() => undefined)) {
+/** Polls Stripe for payments until the signal aborts. */
+export async function followPayments({ stripe, signal, see, look, tell }: PaymentFeedOptions): Promise<void> {
+  const handledEvents = new Set<string>()
+  const scanQuery = { status: 'all', 'expand[]': 'data.latest_invoice.charge' }
+  for (let scannedAtMs = -Infinity; !signal.aborted; await sleep(eventsEveryMs, signal).catch(() => undefined)) {
     const pass = AbortSignal.any([signal, AbortSignal.timeout(passMs)])
-    // A customer whose plan refuses the agent must not keep the others waiting.
-    const isSeen = async (id: string, seeing: Promise<void>): Promise<boolean> => {
+    // A failure for one customer, such as a plan that rejects the agent, must not hold up the others.
+    const succeeds = async (id: string, work: Promise<void>): Promise<boolean> => {
       try {
-        await seeing
+        await work
         return true
       } catch (error) {
         pass.throwIfAborted()
@@ -52,29 +58,31 @@ export async function followPayments({ stripe, signal, see, look, tell }: NewsOp
       const types = Object.fromEntries(names.map((name, index) => [`types[${index}]`, name]))
       const newer = { ...types, 'created[gte]': `${Math.floor(Date.now() / 1_000) - forS}` }
       for await (const event of stripe.list<StripeEvent>('/v1/events', newer, pass))
-        if (!known.has(event.id) && (await isSeen(event.data.object.id, look(event)))) known.add(event.id)
+        if (!handledEvents.has(event.id) && (await succeeds(event.data.object.id, look(event))))
+          handledEvents.add(event.id)
     }
     try {
       await readEvents([...subscriptionEvents, ...chargeEvents], overlapS)
-      if (performance.now() - allAtMs < allEveryMs) continue
-      for await (const one of stripe.list<Subscription>(subscriptionPath, all, pass)) await isSeen(one.id, see(one))
-      await readEvents(chargeEvents, listedS)
-      allAtMs = performance.now()
+      if (performance.now() - scannedAtMs < fullScanEveryMs) continue
+      for await (const subscription of stripe.list<Subscription>(subscriptionPath, scanQuery, pass))
+        await succeeds(subscription.id, see(subscription))
+      await readEvents(chargeEvents, eventRetentionS)
+      scannedAtMs = performance.now()
     } catch (error) {
       if (!signal.aborted) tell(`payments are looked at again soon: ${errorText(error)}`)
     }
   }
 }
 
-/** As in Stripe's own clients: an older one may be a repeated one. */
+/** Maximum age of a signature, as in Stripe's own clients. An older request may be a replay. */
 const toleranceS = 300
-/** Stripe's events are smaller. A guess. */
-const mostBytes = 250_000
-/** Anybody may connect. Together, callers that have proved nothing hold 64 MB at most, and for a few seconds. */
-const mostStrangers = 256
+/** Maximum size of a request body. Untuned: Stripe's events are smaller. */
+const maxBodyBytes = 250_000
+/** The port is open to anyone. Unauthenticated connections together can hold at most 64 MB, for a few seconds. */
+const maxUnauthenticated = 256
 const requestMs = 10_000
 
-/** The event, if one of the secrets has signed it. There are two while one is being replaced. */
+/** Returns the event if it is signed with one of the secrets. There are two secrets during a rotation. */
 export function signedEvent(
   body: Uint8Array,
   header: string,
@@ -84,70 +92,79 @@ export function signedEvent(
   const parts = header.split(',').map((part) => part.split('='))
   const time = parts.find(([name]) => name === 't')?.[1] ?? ''
   if (!/^\d+$/.test(time) || Math.abs(nowMs / 1_000 - Number(time)) > toleranceS) return undefined
-  const given = parts.flatMap(([name, text = '']) => (name === 'v1' ? [Buffer.from(text, 'hex')] : []))
+  const signatures = parts.flatMap(([name, text = '']) => (name === 'v1' ? [Buffer.from(text, 'hex')] : []))
   const isSigned = secrets.some((secret) => {
-    const due = createHmac('sha256', secret).update(`${time}.`).update(body).digest()
-    return given.some((one) => one.length === due.length && timingSafeEqual(one, due))
+    const expected = createHmac('sha256', secret).update(`${time}.`).update(body).digest()
+    return signatures.some((signature) => signature.length === expected.length && timingSafeEqual(signature, expected))
   })
   return isSigned ? (JSON.parse(Buffer.from(body).toString()) as StripeEvent) : undefined
 }
 
-/** Answers `POST /stripe`, and the chat. The provider tries again for three days if the answer is not 200, so that says that everything is on disk. */
+/**
+ * Serves `POST /stripe` and the chat. Stripe retries for three days unless it gets a 200, so that status is sent only
+ * once everything is on disk.
+ */
 export function listenForEvents(
   { host, port }: { readonly host: string; readonly port: number },
   secrets: readonly string[],
-  { look, chat, signal, tell }: Pick<NewsOptions, 'look' | 'signal' | 'tell'> & { readonly chat: Pick<Chat, 'answer'> },
+  {
+    look,
+    chat,
+    signal,
+    tell,
+  }: Pick<PaymentFeedOptions, 'look' | 'signal' | 'tell'> & { readonly chat: Pick<Chat, 'answer'> },
 ): void {
-  /** Connections without a signed event or the link of a chat, the oldest first. */
-  const strangers = new Set<Socket>()
-  // The oldest gives way, so that an event of Stripe, which comes at once, always finds a place.
-  const doubt = (socket: Socket): void => {
-    const [oldest] = strangers.add(socket)
-    if (strangers.size > mostStrangers && oldest !== undefined && strangers.delete(oldest)) oldest.destroy()
+  /** Connections that have presented neither a signed event nor a chat link, oldest first. */
+  const unauthenticated = new Set<Socket>()
+  // Evict the oldest connection, so that a Stripe event, which is sent immediately, always finds a slot.
+  const markUnauthenticated = (socket: Socket): void => {
+    const [oldest] = unauthenticated.add(socket)
+    if (unauthenticated.size > maxUnauthenticated && oldest !== undefined && unauthenticated.delete(oldest))
+      oldest.destroy()
   }
   const handle = async (request: IncomingMessage, response: ServerResponse): Promise<unknown> => {
-    const answer = (status: number, text: string): unknown => response.writeHead(status).end(`${text}\n`)
+    const respond = (status: number, text: string): unknown => response.writeHead(status).end(`${text}\n`)
     const chunks: Uint8Array[] = []
     let bytes = 0
-    // The request forgets its socket when it is destroyed.
+    // The request loses its socket when it is destroyed.
     const { method = '', url = '', socket } = request
     try {
       for await (const chunk of request as AsyncIterable<Uint8Array>) {
         chunks.push(chunk)
-        // Each part takes time and memory of its own, so bodies in parts of one byte end soon.
-        if ((bytes += Math.max(chunk.length, 500)) > mostBytes)
+        // Each chunk has its own cost in time and memory, so a body sent in one-byte chunks must hit the limit early.
+        if ((bytes += Math.max(chunk.length, 500)) > maxBodyBytes)
           return response.writeHead(413, { connection: 'close' }).end('too long\n')
       }
-      const known = (): unknown => strangers.delete(socket)
+      const known = (): unknown => unauthenticated.delete(socket)
       if (url.startsWith('/chat')) {
-        const gone = new AbortController()
-        response.on('close', () => gone.abort())
+        const disconnected = new AbortController()
+        response.on('close', () => disconnected.abort())
         const { authorization = '' } = request.headers
-        const given = { method, url, authorization, body: Buffer.concat(chunks), known }
-        const until = { signal: AbortSignal.any([signal, gone.signal]) }
-        const { status, headers, body } = await chat.answer({ ...given, ...until })
+        const chatRequest = { method, url, authorization, body: Buffer.concat(chunks), known }
+        const until = { signal: AbortSignal.any([signal, disconnected.signal]) }
+        const { status, headers, body } = await chat.answer({ ...chatRequest, ...until })
         return response.writeHead(status, headers).end(body)
       }
       const header = String(request.headers['stripe-signature'])
       const event = signedEvent(Buffer.concat(chunks), header, secrets, Date.now())
-      if (event === undefined) return answer(400, 'the signature is missing, wrong or too old')
+      if (event === undefined) return respond(400, 'the signature is missing, wrong or too old')
       known()
       if (['subscription', 'charge', 'dispute'].includes(event.data.object.object)) await look(event)
-      return answer(200, 'ok')
+      return respond(200, 'ok')
     } catch (error) {
-      return answer(503, url.startsWith('/chat') ? 'not now' : errorText(error))
+      return respond(503, url.startsWith('/chat') ? 'not now' : errorText(error))
     } finally {
-      // It may leave the answer unread, or send something else.
-      if (!socket.destroyed) doubt(socket)
+      // The client may leave the response unread, or send another request.
+      if (!socket.destroyed) markUnauthenticated(socket)
     }
   }
   const limits = { requestTimeout: requestMs, headersTimeout: requestMs, connectionsCheckingInterval: 1_000 }
   const server = createServer(limits, (request, response) => void handle(request, response))
   server.on('connection', (socket) => {
-    doubt(socket)
-    socket.on('close', () => strangers.delete(socket))
+    markUnauthenticated(socket)
+    socket.on('close', () => unauthenticated.delete(socket))
   })
-  // The list of events has the same.
+  // Not fatal, because polling finds the same events.
   server.on('error', (error) => tell(`no webhook is answered: ${error.message}`)).listen(port, host)
   signal.addEventListener('abort', () => server.close())
 }

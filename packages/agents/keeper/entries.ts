@@ -1,12 +1,15 @@
-/** The entries below some prefixes of a space, in memory. */
-import { isPart } from '../parts.ts'
+/** An in-memory cache of a space's entries under some prefixes, kept current by watches. */
+import { isChildResourceKind } from '../parts.ts'
 import type { ClientSpace } from '../../client/space.ts'
 
 export class SpaceEntries {
-  /** The kinds of parts that are wanted or were seen. */
+  /** The kinds of child resources that have a desired or a recorded state. */
   readonly kinds: Set<string> = new Set()
   readonly #space: ClientSpace
-  /** By the folder of their keys, such as `want/agent/`: a listing of one folder must not read all others. */
+  /**
+   * Entries grouped by the folder of their key, such as `want/agent/`, so that listing one folder does not scan the
+   * others.
+   */
   readonly #folders = new Map<string, Map<string, unknown>>()
   readonly #versions = new Map<string, number>()
 
@@ -17,7 +20,7 @@ export class SpaceEntries {
     this.#space = space
   }
 
-  /** The ends of the keys that begin like this. */
+  /** Yields the remainder of each key that starts with `prefix`. */
   *below(prefix: string): Generator<string, void, void> {
     for (const [folder, values] of this.#folders) {
       if (!folder.startsWith(prefix) && !prefix.startsWith(folder)) continue
@@ -25,14 +28,17 @@ export class SpaceEntries {
     }
   }
 
-  /** Grows with each change in a folder. */
+  /** Returns a counter that increases with each change in the folder. */
   versionOf(folder: string): number {
     return this.#versions.get(folder) ?? 0
   }
 
-  /** Resolves when they are read. They stay up to date until the signal aborts. `changed` gets no key if any of them may have changed. */
+  /**
+   * Loads the entries under a prefix, and keeps them current until the signal aborts. `changed` is called without a key
+   * if any of them may have changed.
+   */
   async open(prefix: string, signal: AbortSignal, changed: (key?: string) => void): Promise<void> {
-    // It begins before the entries are read, so that no change falls between the two.
+    // Start the watch before reading the entries, so that no change is missed in between.
     const watch = this.#space.watch({ prefix, signal, values: true })
     await this.#readAll(prefix)
     const follow = async (): Promise<void> => {
@@ -43,7 +49,7 @@ export class SpaceEntries {
         changed(event.kind === 'gap' ? undefined : event.key)
       }
     }
-    // The client closes.
+    // The watch fails when the client closes.
     follow().catch(() => undefined)
   }
 
@@ -53,7 +59,7 @@ export class SpaceEntries {
       this.#set(key, value)
       before.delete(key.slice(prefix.length))
     }
-    for (const end of before) this.#delete(prefix + end)
+    for (const suffix of before) this.#delete(prefix + suffix)
   }
 
   #delete(key: string): void {
@@ -70,7 +76,7 @@ export class SpaceEntries {
     this.#folders.set(folder, values.set(key, value))
     this.#changed(folder)
     const [, kind] = /^(?:want|seen)\/([^/]+)\//.exec(key) ?? []
-    if (kind !== undefined && isPart(kind)) this.kinds.add(kind)
+    if (kind !== undefined && isChildResourceKind(kind)) this.kinds.add(kind)
   }
 }
 
@@ -78,14 +84,14 @@ function folderOf(key: string): string {
   return key.slice(0, key.lastIndexOf('/') + 1)
 }
 
-/** The same function, which remembers its answer for each value. Values are never changed: a new one takes their place. */
-export function perValue<T>(read: (value: unknown) => T): (value: unknown) => T {
-  const known = new WeakMap<object, { readonly answer: T }>()
+/** Memoizes a function by the identity of its argument. This is safe because values are replaced, never mutated. */
+export function memoizeByIdentity<T>(read: (value: unknown) => T): (value: unknown) => T {
+  const cache = new WeakMap<object, { readonly answer: T }>()
   const none = {}
   return (value) => {
     const key = typeof value === 'object' && value !== null ? value : none
-    let found = known.get(key)
-    if (found === undefined) known.set(key, (found = { answer: read(key === none ? undefined : value) }))
-    return found.answer
+    let cached = cache.get(key)
+    if (cached === undefined) cache.set(key, (cached = { answer: read(key === none ? undefined : value) }))
+    return cached.answer
   }
 }

@@ -1,15 +1,15 @@
-/** Starts what makes agents for customers who pay, if the settings name a payment provider. */
+/** Starts provisioning agents for paying customers, if the settings name a payment provider. */
 import { resend, type SendLetter } from '../../world/systems/mail.ts'
 import { Stripe } from '../../world/systems/stripe.ts'
 import { Chat } from '../hire/chat.ts'
-import { Hire, type HireOptions } from '../hire/hire.ts'
+import { Provisioner, type ProvisionerOptions } from '../hire/hire.ts'
 import { followPayments, listenForEvents } from '../hire/news.ts'
 import { chatPrefix } from '../payment.ts'
 import type { SpaceEntries } from './entries.ts'
 import type { Secrets } from './secrets.ts'
 import type { AgentsSettings } from './settings.ts'
 
-interface HiringOptions extends Pick<HireOptions, 'client' | 'space' | 'world' | 'olderHost'> {
+interface ProvisioningOptions extends Pick<ProvisionerOptions, 'client' | 'space' | 'world' | 'olderHost'> {
   readonly entries: SpaceEntries
   readonly settings: AgentsSettings
   readonly secrets: Secrets
@@ -18,8 +18,8 @@ interface HiringOptions extends Pick<HireOptions, 'client' | 'space' | 'world' |
   readonly tell: (line: string) => void
 }
 
-/** Returns what ends with the signal. Tasks are defined when it resolves. */
-export async function startHiring(options: HiringOptions): Promise<Promise<void>[]> {
+/** Resolves once the tasks are defined, to the background loops that run until the signal aborts. */
+export async function startProvisioning(options: ProvisioningOptions): Promise<Promise<void>[]> {
   const { secrets, signal, tell } = options
   const { stripe: account, mail } = options.settings.systems ?? {}
   if (account === undefined) return []
@@ -27,7 +27,7 @@ export async function startHiring(options: HiringOptions): Promise<Promise<void>
   const open = async (credential: typeof key): Promise<Stripe> =>
     new Stripe({ key: await secrets.credential(credential), ...(url !== undefined && { url }) })
   const stripe = await open(key)
-  const hire = new Hire({
+  const provisioner = new Provisioner({
     ...options,
     stripe,
     payBack: payBack && (await open(payBack)),
@@ -35,7 +35,13 @@ export async function startHiring(options: HiringOptions): Promise<Promise<void>
       options.mail ??
       (mail && resend({ from: mail.from, ...mail.resend, key: await secrets.credential(mail.resend.key) })),
   })
-  const shared = { signal, tell, stripe, see: hire.see.bind(hire), look: hire.look.bind(hire) }
+  const shared = {
+    signal,
+    tell,
+    stripe,
+    see: provisioner.see.bind(provisioner),
+    look: provisioner.look.bind(provisioner),
+  }
   if (webhook !== undefined) {
     const { port, host = '127.0.0.1', secret } = webhook
     const { space, entries } = options

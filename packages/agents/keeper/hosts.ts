@@ -1,157 +1,171 @@
-/** The hosts that have a keeper, and the question what becomes of the agents of a lost one. */
+/** Tracks the hosts that run a controller, places agents on them, and escalates the loss of a host to an operator. */
 import { SkeinError } from '../../../src/base/errors.ts'
 import { listText } from '../../../src/base/readable.ts'
 import { conditionsIn } from '../conditions.ts'
-import { hostFor, runtimeKind, type AgentHost } from '../parts.ts'
+import { chooseHost, runtimeKind, type AgentHost } from '../parts.ts'
 import type { FullAgent } from '../agent.ts'
 import type { ClientSpace } from '../../client/space.ts'
 import { fieldsIn, seenPrefix, sweepIn, wantPrefix } from '../../../src/tasks/drift/known.ts'
-import { agentPrefix, conditionsPrefix, type Write } from './agent-now.ts'
-import { askPerson, lostName } from './ask.ts'
+import { agentPrefix, conditionsPrefix, type ControllerWrite } from './agent-now.ts'
+import { askOperator, lostHostTaskName } from './ask.ts'
 import type { SpaceEntries } from './entries.ts'
 
 interface HostOptions extends AgentHost {
   readonly space: ClientSpace
   readonly entries: SpaceEntries
   readonly owner: string | undefined
-  /** Something may follow for agents. */
+  /** Called when agents may need to be reconciled. */
   readonly changed: () => void
 }
 
-/** A host is often back within this time, for instance after an update. Of the design. */
-export const lostMs = 600_000
-/** Agents that the question names. A guess: a line. */
-const mostNamed = 5
+/**
+ * How long a host must be unresponsive before it is escalated. From the design: a host often returns within this time,
+ * as after an update.
+ */
+export const hostLostAfterMs = 600_000
+/** Maximum number of agents that the escalation names. Untuned: one line. */
+const maxNamedAgents = 5
 
 export class Hosts {
   readonly #options: HostOptions
-  readonly #here = new Map<string, AgentHost>()
-  /** Hosts that may run agents, and have no keeper now. */
+  readonly #live = new Map<string, AgentHost>()
+  /** Hosts that may be running agents but currently have no controller. */
   readonly #gone = new Set<string>()
-  /** By host: the open question about its agents. */
-  readonly #questions = new Map<string, string>()
-  /** The host of each agent, as far as it has one. */
-  #taken: { readonly host: string }[] | undefined
-  /** A host whose keeper is of version 0.2. */
+  /** For each host, the open escalation about its agents. */
+  readonly #escalations = new Map<string, string>()
+  /** The host of each agent that has one. */
+  #placements: { readonly host: string }[] | undefined
+  /** A host whose controller is of version 0.2, if there is one. */
   older: string | undefined
-  readonly #known = Promise.withResolvers<void>()
+  readonly #discovered = Promise.withResolvers<void>()
   /** Resolves when the other hosts are known. */
-  readonly areKnown: Promise<void> = this.#known.promise
+  readonly areKnown: Promise<void> = this.#discovered.promise
 
   constructor(options: HostOptions) {
     this.#options = options
     const { host, kind } = options
-    this.#here.set(host, { host, kind })
+    this.#live.set(host, { host, kind })
   }
 
-  /** Shows this host, and follows the others until the signal aborts. Fails if another keeper has the name of this host: each agent would run twice. */
+  /**
+   * Publishes this host's presence and tracks the other hosts until the signal aborts. Fails if another controller uses
+   * this host's name, because each agent would then run twice.
+   */
   async follow(signal: AbortSignal): Promise<void> {
     const { host, kind, space, changed } = this.#options
-    // Keepers of version 0.2 name no version.
+    // Controllers of version 0.2 publish no version.
     const own = { host, kind, since: Date.now(), version: 3 }
-    const shown = space.presence.keep({ keeper: own }, { signal })
+    const publishing = space.presence.keep({ keeper: own }, { signal })
     const present = new Map<string, typeof own>()
     for await (const event of space.presence.watch({ signal })) {
       if (event.kind === 'all') present.clear()
-      for (const one of event.kind === 'all' ? event.present : [event]) {
-        // An agent that is kept could pose as a keeper.
-        if (this.#options.entries.read(agentPrefix + one.agent) !== undefined) continue
-        const { host: name, kind: runs, since, version } = 'value' in one ? fieldsIn(fieldsIn(one.value)['keeper']) : {}
-        const place = `${one.agent} ${one.node}`
+      for (const entry of event.kind === 'all' ? event.present : [event]) {
+        // A managed agent could pose as a controller.
+        if (this.#options.entries.read(agentPrefix + entry.agent) !== undefined) continue
+        const {
+          host: name,
+          kind: runs,
+          since,
+          version,
+        } = 'value' in entry ? fieldsIn(fieldsIn(entry.value)['keeper']) : {}
+        const presenceKey = `${entry.agent} ${entry.node}`
         if (typeof name === 'string' && typeof runs === 'string')
-          present.set(place, { host: name, kind: runs, since: Number(since), version: Number(version ?? 2) })
-        else present.delete(place)
+          present.set(presenceKey, { host: name, kind: runs, since: Number(since), version: Number(version ?? 2) })
+        else present.delete(presenceKey)
       }
-      const starts = [...present.values()].flatMap((one) => (one.host === host ? [one.since] : []))
-      const isShown = starts.includes(own.since)
-      // At one node, the newer of two keepers takes the place of the other.
-      if (isShown ? Math.min(...starts) < own.since : Math.max(...starts) > own.since) {
+      const starts = [...present.values()].flatMap((controller) => (controller.host === host ? [controller.since] : []))
+      const isPublished = starts.includes(own.since)
+      // On the same node, the newer of two controllers replaces the other's presence.
+      if (isPublished ? Math.min(...starts) < own.since : Math.max(...starts) > own.since) {
         throw new SkeinError('invalid_argument', `another keeper has the name ${host}: set agents.host`)
       }
-      if (!isShown) continue
+      if (!isPublished) continue
       this.older = [...present.values()].find(({ version }) => version < own.version)?.host
-      this.#known.resolve()
-      const here = new Map([own, ...present.values()].map((one) => [one.host, one]))
-      const isSame = here.size === this.#here.size && [...here.keys()].every((one) => this.#here.has(one))
+      this.#discovered.resolve()
+      const live = new Map([own, ...present.values()].map((controller) => [controller.host, controller]))
+      const isSame = live.size === this.#live.size && [...live.keys()].every((name) => this.#live.has(name))
       if (isSame) continue
-      this.#here.clear()
-      for (const [name, one] of here) this.#here.set(name, one)
+      this.#live.clear()
+      for (const [name, controller] of live) this.#live.set(name, controller)
       changed()
     }
-    await shown
+    await publishing
   }
 
-  /** Whether this keeper decides about the agents of a host. */
+  /** Reports whether this controller is responsible for a host's agents. */
   isMine(host: string | undefined): boolean {
-    if (host !== undefined && this.#here.has(host)) return host === this.#options.host
-    return [...this.#here.keys()].sort()[0] === this.#options.host
+    if (host !== undefined && this.#live.has(host)) return host === this.#options.host
+    return [...this.#live.keys()].sort()[0] === this.#options.host
   }
 
   isGone(host: string): boolean {
-    if (this.#here.has(host)) this.#gone.delete(host)
+    if (this.#live.has(host)) this.#gone.delete(host)
     else this.#gone.add(host)
     return this.#gone.has(host)
   }
 
-  /** The open question about the agents of this host. */
+  /** Returns the open escalation about this host's agents. */
   questionAbout(host: string): string | undefined {
-    return this.#questions.get(host)
+    return this.#escalations.get(host)
   }
 
-  /** Whether an answer is waited for. */
+  /** Whether any escalation is awaiting a decision. */
   get isAsking(): boolean {
-    return this.#questions.size > 0
+    return this.#escalations.size > 0
   }
 
-  /** Whether it has agents, and gives no sign of life. */
+  /** Reports whether the host has agents but no live controller. */
   isLost(host: string): boolean {
-    return !this.#here.has(host) && this.#agentsOn(host).length > 0
+    return !this.#live.has(host) && this.#agentsOn(host).length > 0
   }
 
-  /** Undefined if no host can run it. Choices since the last `settle` count as well. */
+  /**
+   * Chooses a host for the agent, or returns undefined if none can run it. Choices made since the last `settle` are
+   * taken into account.
+   */
   choose(agent: FullAgent): string | undefined {
     const { read } = this.#options.entries
-    // The agent may run on a host that nobody has looked at yet.
-    if ([...this.#here.keys()].some((host) => sweepIn(read(seenPrefix + runtimeKind(host))) === undefined))
+    // The agent may already be running on a host that has not been swept yet.
+    if ([...this.#live.keys()].some((host) => sweepIn(read(seenPrefix + runtimeKind(host))) === undefined))
       return undefined
-    const taken = (this.#taken ??= [...this.#options.entries.below(agentPrefix)].flatMap((id) => {
+    const placements = (this.#placements ??= [...this.#options.entries.below(agentPrefix)].flatMap((id) => {
       const host = this.#hostOf(id)
       return typeof host === 'string' ? [{ host }] : []
     }))
-    const host = hostFor(agent, taken, [...this.#here.values()])
-    if (host !== undefined) taken.push({ host })
+    const host = chooseHost(agent, placements, [...this.#live.values()])
+    if (host !== undefined) placements.push({ host })
     return host
   }
 
-  /** Asks about lost hosts, and returns what follows from the answers. */
-  async settle(): Promise<readonly Write[]> {
-    this.#taken = undefined
+  /** Escalates lost hosts, and returns the writes that the decisions call for. */
+  async settle(): Promise<readonly ControllerWrite[]> {
+    this.#placements = undefined
     const { space, owner, changed } = this.#options
-    const writes: Write[] = []
-    for (const host of new Set([...this.#gone, ...this.#questions.keys()])) {
+    const writes: ControllerWrite[] = []
+    for (const host of new Set([...this.#gone, ...this.#escalations.keys()])) {
       const agents = this.#agentsOn(host)
       const since = this.#lostSince(agents)
-      const isDue = this.#gone.has(host) && this.isMine(host) && Date.now() - since >= lostMs
-      const question = `${lostName}/${host}/${since}`
-      const names = listText(agents, mostNamed)
+      const isDue = this.#gone.has(host) && this.isMine(host) && Date.now() - since >= hostLostAfterMs
+      const question = `${lostHostTaskName}/${host}/${since}`
+      const names = listText(agents, maxNamedAgents)
       const text = `${host} gives no sign of life. Wait for it, or move its agents?`
       const answers = {
         wait: `${names}: they stay, and go on when ${host} is back.`,
         move: `${names}: they start on other hosts without their volumes. If ${host} still runs them, customers get two answers until it is back.`,
       }
-      const { state, result } = (isDue && (await askPerson(space, question, text, answers, owner))) || {}
-      const before = this.#questions.get(host)
-      if (state === 'asking') this.#questions.set(host, question)
-      else this.#questions.delete(host)
-      if (before !== this.#questions.get(host)) changed()
-      // The next decision about an agent chooses another host.
+      const { state, result } = (isDue && (await askOperator(space, question, text, answers, owner))) || {}
+      const before = this.#escalations.get(host)
+      if (state === 'asking') this.#escalations.set(host, question)
+      else this.#escalations.delete(host)
+      if (before !== this.#escalations.get(host)) changed()
+      // The next reconciliation of each agent chooses a new host.
       if (result === 'move')
         for (const id of agents) writes.push([agentPrefix + id, 'set', { host: null }], ...leaveBehind(id, host))
     }
     return writes
   }
 
-  /** The time is that on record, so that all keepers ask one question. */
+  /** Returns when the host was lost. It uses the recorded time, so that all controllers raise the same escalation. */
   #lostSince(agents: readonly string[]): number {
     const times = agents.flatMap((id) => {
       const { Running } = conditionsIn(this.#options.entries.read(conditionsPrefix + id))
@@ -169,7 +183,10 @@ export class Hosts {
   }
 }
 
-/** The agent may begin elsewhere without an answer of this host, which ends its copy when it is back. */
-export function leaveBehind(id: string, host: string): readonly Write[] {
+/**
+ * Returns the writes that let the agent start elsewhere without confirmation from this host. The host stops its copy
+ * when it returns.
+ */
+export function leaveBehind(id: string, host: string): readonly ControllerWrite[] {
   return [wantPrefix, seenPrefix].map((prefix) => [`${prefix}${runtimeKind(host)}/${id}`, 'delete'])
 }

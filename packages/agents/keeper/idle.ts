@@ -1,21 +1,27 @@
-/** Agents whose programs run and do not work: they leave a task alone for longer than the `checks` of their plan allow. */
+/**
+ * Detects agents that are running but not working: they leave a task untaken for longer than their plan's `checks`
+ * allow.
+ */
 import type { ClientSpace } from '../../client/space.ts'
 import { spanMs } from '../agent.ts'
-import { agentNow } from './agent-now.ts'
+import { readAgentSnapshot } from './agent-now.ts'
 import type { SpaceEntries } from './entries.ts'
 
-/** A guess: half of the time that most plans allow. */
-const usualMs = 30_000
-const soonMs = 2_000
+/** The default check interval. Untuned: half the time that most plans allow. */
+const defaultIntervalMs = 30_000
+const idleIntervalMs = 2_000
 
 export class IdleAgents {
-  readonly #known = new Map<string, { readonly isIdle: boolean; readonly atMs: number }>()
+  readonly #checks = new Map<string, { readonly isIdle: boolean; readonly atMs: number }>()
 
   has(id: string): boolean {
-    return this.#known.get(id)?.isIdle === true
+    return this.#checks.get(id)?.isIdle === true
   }
 
-  /** Returns how soon to call it again. `changed` gets the agents that have begun or ceased to be idle. */
+  /**
+   * Checks the agents that are due, and returns the delay until the next call. `changed` is called for each agent that
+   * has become idle or ceased to be.
+   */
   async look(
     { tasks }: ClientSpace,
     entries: SpaceEntries,
@@ -23,17 +29,19 @@ export class IdleAgents {
     changed: (id: string) => void,
   ): Promise<number> {
     const nowMs = performance.now()
-    let waitMs = usualMs
+    let waitMs = defaultIntervalMs
     for (const id of agents) {
-      let { atMs = 0 } = this.#known.get(id) ?? {}
+      let { atMs = 0 } = this.#checks.get(id) ?? {}
       if (atMs <= nowMs) {
-        const { takesTaskWithin = '' } = agentNow(entries, id)?.plan?.checks ?? {}
+        const { takesTaskWithin = '' } = readAgentSnapshot(entries, id)?.plan?.checks ?? {}
         const page = takesTaskWithin && (await tasks.list({ name: id, state: 'running', limit: 1 }))
-        // One that is busy does not leave the others alone.
-        const leftMs = page ? spanMs(takesTaskWithin) - (page.tasks.length > 0 ? 0 : (page.waitingMs ?? 0)) : usualMs
+        // An agent that is busy with one task is not neglecting the others.
+        const leftMs = page
+          ? spanMs(takesTaskWithin) - (page.tasks.length > 0 ? 0 : (page.waitingMs ?? 0))
+          : defaultIntervalMs
         if (leftMs < 0 !== this.has(id)) changed(id)
-        atMs = nowMs + (leftMs < 0 ? soonMs : Math.min(leftMs + 1, usualMs))
-        this.#known.set(id, { isIdle: leftMs < 0, atMs })
+        atMs = nowMs + (leftMs < 0 ? idleIntervalMs : Math.min(leftMs + 1, defaultIntervalMs))
+        this.#checks.set(id, { isIdle: leftMs < 0, atMs })
       }
       waitMs = Math.min(waitMs, atMs - nowMs)
     }

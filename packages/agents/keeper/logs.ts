@@ -1,8 +1,8 @@
-/** The output of the programs of this host. */
+/** Serves the logs of the agents that run on this host. */
 import type { ClientTransaction } from '../../client/transaction.ts'
 import { digestOf } from '../../../src/base/digest.ts'
 import { knownIn, seenPrefix } from '../../../src/tasks/drift/known.ts'
-import { systemName } from '../../../src/tasks/task.ts'
+import { systemTaskPrefix } from '../../../src/tasks/task.ts'
 import { sleep } from '../../../src/base/waiting/timers.ts'
 import { errorText } from '../../world/effect.ts'
 import type { System } from '../../world/system.ts'
@@ -19,24 +19,24 @@ export interface LogSource {
 interface LogRequest {
   readonly id: string
   readonly lines: number
-  /** Names the request. */
+  /** A unique request id. */
   readonly request: string
-  /** The digest of what the asker has. The answer waits until there is more. */
+  /** The digest of the text that the caller already has. The task waits until the log differs. */
   readonly known?: string
 }
 
-/** A result is replicated, so it should be short. */
-const logCharacters = 16_384
+/** Task results are replicated, so they should be short. */
+const maxLogCharacters = 16_384
 const logWaitMs = 20_000
 
-/** Each host answers for its own programs. */
-export function answerLogs(world: World<ClientTransaction>, runtime: LogSource): void {
-  world.task(`${systemName}${runtime.kind}:logs`, {
+/** Defines the task through which this host serves the logs of its own agents. */
+export function serveLogs(worker: World<ClientTransaction>, runtime: LogSource): void {
+  worker.task(`${systemTaskPrefix}${runtime.kind}:logs`, {
     key: ({ request }: LogRequest) => request,
     attempts: 1,
     run: async ({ id, lines, known }, { signal }) => {
       for (const untilMs = Date.now() + logWaitMs; ; await sleep(1_000, signal)) {
-        // Nobody has to decide about a log that cannot be read.
+        // Return a read error as text, because an unreadable log should not cause an escalation.
         const text = await logsOf(runtime, id, lines, signal).catch(errorText)
         if (digestOf([text]) !== known || Date.now() > untilMs) return text
       }
@@ -44,16 +44,24 @@ export function answerLogs(world: World<ClientTransaction>, runtime: LogSource):
   })
 }
 
-/** Keys and passwords are long. */
+/** Matches long tokens, which may be keys or passwords. */
 const secret = /[\w+/=-]{24,}/g
-const mostWords = 200
+const maxLineLength = 200
 
-/** The last line that names an error, or the last one. Everybody who may read the agent sees it, so it has no keys. */
-export async function lastWords(runtime: LogSource, of: string, signal: AbortSignal): Promise<string | undefined> {
-  const text = await logsOf(runtime, of, 40, signal).catch(() => '')
+/**
+ * Returns the last log line that reports an error, or else the last line. Possible secrets are redacted, because anyone
+ * who may read the agent sees it.
+ */
+export async function lastErrorLine(
+  runtime: LogSource,
+  agentId: string,
+  signal: AbortSignal,
+): Promise<string | undefined> {
+  const text = await logsOf(runtime, agentId, 40, signal).catch(() => '')
   const lines = text.split('\n').filter((line) => line.trim() !== '')
-  const line = lines.findLast((one) => /^\s*(?:\w*(?:error|exception)\b|fatal|panic)/i.test(one)) ?? lines.at(-1)
-  return line?.trim().replaceAll(secret, '…').slice(0, mostWords)
+  const line =
+    lines.findLast((candidate) => /^\s*(?:\w*(?:error|exception)\b|fatal|panic)/i.test(candidate)) ?? lines.at(-1)
+  return line?.trim().replaceAll(secret, '…').slice(0, maxLineLength)
 }
 
 async function logsOf(
@@ -63,9 +71,9 @@ async function logsOf(
   signal: AbortSignal,
 ): Promise<string> {
   if (system.logs === undefined) throw new Error('the system that runs it shows no logs')
-  // A program that has ended is not listed, and its log says why.
+  // Fall back on the recorded id: a process that has exited is not listed, but its log explains why.
   let [id] = Object.values(knownIn(entries.read(`${seenPrefix}${kind}/${of}`)).links)
-  for await (const found of system.list({ signal, only: { of } })) if (found.of === of) id = found.id
+  for await (const resource of system.list({ signal, only: { of } })) if (resource.of === of) id = resource.id
   if (id === undefined) throw new Error(`${of} has never run here`)
-  return (await system.logs({ id }, { lines, signal })).slice(-logCharacters)
+  return (await system.logs({ id }, { lines, signal })).slice(-maxLogCharacters)
 }

@@ -1,21 +1,27 @@
-/** Secrets of agents: each is a file of its name, or a variable of the keeper. They are read at the moment of their use, and never stored. */
+/**
+ * Resolves agents' secrets, each from a file of that name or from an environment variable of the controller. Secrets
+ * are read when they are used, and never persisted.
+ */
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { NotDone } from '../../world/effect.ts'
 import type { Credential } from './settings.ts'
 
-/** Variables that programs need, or that say how to reach something. */
-const ordinary = /^(?:PATH|HOME|USER|LOGNAME|SHELL|LANG|TZ|TERM|TMPDIR|(?:LC|XDG|NODE|SKEIN|DOCKER)_.*)$/
+/** Variables that processes need or that locate a service. They cannot be used as secrets. */
+const reservedVariable = /^(?:PATH|HOME|USER|LOGNAME|SHELL|LANG|TZ|TERM|TMPDIR|(?:LC|XDG|NODE|SKEIN|DOCKER)_.*)$/
 
 export class Secrets {
   readonly #folder: string | undefined
-  /** The keeper starts programs of others, which must not find them in its environment. */
+  /**
+   * Values removed from the environment, so that the third-party processes that the controller starts do not inherit
+   * them.
+   */
   readonly #variables = new Map<string, string>()
 
-  /** The names of the keeper's own credentials. Any agent could name them in its file. */
+  /** The names of the controller's own credentials, which any agent could otherwise request in its manifest. */
   readonly #own = new Set<string>()
-  /** The value of a secret that a module has made. */
+  /** Returns the value of a secret that is a module's output. */
   output: (name: string) => string | undefined = () => undefined
 
   constructor(folder: string | undefined) {
@@ -23,8 +29,8 @@ export class Secrets {
   }
 
   readonly read = async (name: string): Promise<string> => {
-    const why = this.missing(name)
-    if (why !== undefined) throw new NotDone(why)
+    const reason = this.missing(name)
+    if (reason !== undefined) throw new NotDone(reason)
     return this.output(name) ?? this.#valueOf(name)
   }
 
@@ -32,11 +38,11 @@ export class Secrets {
     return this.#folder === undefined ? this.#variable(name) : (await readFile(join(this.#folder, name), 'utf8')).trim()
   }
 
-  /** Where a secret is missing. Undefined if it is there. */
+  /** Returns why a secret is unavailable, or undefined if it is available. */
   missing(name: string): string | undefined {
     if (!/^[\w-][\w.-]*$/.test(name)) return `a secret cannot be called ${name}`
     if (this.output(name) !== undefined) return undefined
-    if (this.#own.has(name) || (this.#folder === undefined && ordinary.test(name)))
+    if (this.#own.has(name) || (this.#folder === undefined && reservedVariable.test(name)))
       return `the secret ${name} is missing: ${name} belongs to the keeper`
     if (this.#folder === undefined)
       return this.#variable(name) === ''

@@ -1,63 +1,65 @@
-/** The section `agents` of `skein.yaml`: how the keeper reaches systems, and how far it may go. */
+/**
+ * The section `agents` of `skein.yaml`: how the controller reaches external systems, and the limits on what it may do.
+ */
 import { driftClasses } from '../../../src/tasks/drift/difference.ts'
-import { anything, check, listOf, mapOf, object, oneOf, text, whole } from '../../../src/base/schema.ts'
+import { anything, check, listOf, mapOf, object, oneOf, string, integer } from '../../../src/base/schema.ts'
 import type { Schema, ValueOf } from '../../../src/base/schema.ts'
 
-const many: Schema<number> = { ...whole, minimum: 1 }
-/** The name of a variable or of a secret, so that the settings can be shown to anybody. */
-const credential = object({ 'env?': text, 'secret?': text })
-const words = listOf(text)
-/** Plain texts and credentials, by name. */
+const positiveInteger: Schema<number> = { ...integer, minimum: 1 }
+/** Names a variable or a secret instead of holding its value, so that the settings are safe to share. */
+const credential = object({ 'env?': string, 'secret?': string })
+const words = listOf(string)
+/** Plain strings or credentials, by name. */
 const values = mapOf({ ...credential, type: ['string', 'object'] } as Schema<string | Credential>)
-/** Names of fields in the answers of a service. */
-const places = { 'list?': text, 'next?': text, 'fields?': text, 'match?': text }
-/** `url` is that of the provider, for tests. */
-const channel = object({ 'url?': text })
-/** A program that keeps processes. `call` says how to call it, such as `[systemctl, --user]`. */
-const program = object({ 'name?': text, 'call?': words })
+/** The names of fields in a service's responses. */
+const responseFields = { 'list?': string, 'next?': string, 'fields?': string, 'match?': string }
+/** `url` overrides the provider's address, for tests. */
+const channel = object({ 'url?': string })
+/** A process manager. `call` is the command that invokes it, such as `[systemctl, --user]`. */
+const processManager = object({ 'name?': string, 'call?': words })
 const repair: Schema<string> = {
-  ...text,
+  ...string,
   pattern: '^(now|never|after [0-9]{1,6}[smhd])$',
   examples: ['now', 'after 1d'],
 }
 
 /** docs/reference/agent-files.md says what each field means. */
 const schema = object({
-  'space?': text,
-  'host?': text,
-  'node?': text,
+  'space?': string,
+  'host?': string,
+  'node?': string,
   'repair?': repair,
-  'secrets?': text,
+  'secrets?': string,
   'sandbox?': oneOf(['none']),
   'systems?': object({
     'processes?': object({}),
-    'docker?': object({ 'socket?': text, 'url?': text }),
-    'pm2?': program,
-    'systemd?': program,
-    'tmux?': program,
+    'docker?': object({ 'socket?': string, 'url?': string }),
+    'pm2?': processManager,
+    'systemd?': processManager,
+    'tmux?': processManager,
     'stripe?': object({
       key: credential,
       'payBack?': credential,
-      'webhook?': object({ port: whole, 'secret?': credential, 'host?': text }),
-      'url?': text,
+      'webhook?': object({ port: integer, 'secret?': credential, 'host?': string }),
+      'url?': string,
     }),
-    'mail?': object({ resend: object({ key: credential, 'url?': text }), from: text }),
+    'mail?': object({ resend: object({ key: credential, 'url?': string }), from: string }),
     'database?': anything,
-    'models?': object({ pools: mapOf(words), 'model?': text, 'models?': words, 'url?': text }),
+    'models?': object({ pools: mapOf(words), 'model?': string, 'models?': words, 'url?': string }),
     'opentofu?': object({
-      modules: mapOf(text),
+      modules: mapOf(string),
       passphrase: credential,
       'env?': values,
     }),
-    'rest?': mapOf(object({ url: text, tag: text, 'headers?': values, ...places })),
+    'rest?': mapOf(object({ url: string, tag: string, 'headers?': values, ...responseFields })),
     'telegram?': channel,
     'discord?': channel,
     'whatsapp?': channel,
   }),
-  'customSystems?': text,
-  'limits?': object({ 'atOnce?': many, 'perMinute?': many, 'perSweep?': many }),
+  'customSystems?': string,
+  'limits?': object({ 'atOnce?': positiveInteger, 'perMinute?': positiveInteger, 'perSweep?': positiveInteger }),
   'ask?': listOf(oneOf(['delete', 'subscription', ...driftClasses])),
-  'owner?': text,
+  'owner?': string,
 })
 
 export type Credential = ValueOf<typeof credential>
@@ -66,23 +68,23 @@ export type AgentsSettings = ValueOf<typeof schema>
 /** Exactly one of them runs the agents of a host. */
 export const runtimeNames = ['processes', 'docker', 'pm2', 'systemd', 'tmux'] as const
 
-/** Whether the keeper has keys that agents must not find. */
+/** Reports whether the controller has credentials that agents must not be able to read. */
 export function hasKeys({ secrets, customSystems, systems = {} }: AgentsSettings): boolean {
-  const isRuntime = (name: string): boolean => runtimeNames.some((one) => one === name)
+  const isRuntime = (name: string): boolean => runtimeNames.some((runtime) => runtime === name)
   return secrets !== undefined || customSystems !== undefined || !Object.keys(systems).every(isRuntime)
 }
 
-/** Options of version 0.2 that are gone. A keeper starts with them, and nothing follows from them. */
+/** Returns a warning for each removed option of version 0.2 that is set. The controller accepts and ignores them. */
 export function formerOptions({ ask = [], systems }: AgentsSettings): readonly string[] {
-  const places = {
+  const options = {
     'agents.ask: subscription': ask.includes('subscription'),
     'agents.systems.database': systems?.database,
   }
-  const why = 'is gone, because Skein no longer changes payments. You can delete it'
-  return Object.entries(places).flatMap(([place, is]) => (is ? [`${place} ${why}`] : []))
+  const notice = 'is gone, because Skein no longer changes payments. You can delete it'
+  return Object.entries(options).flatMap(([option, isSet]) => (isSet ? [`${option} ${notice}`] : []))
 }
 
-/** Throws if the section has a mistake. */
+/** Validates the section, and throws if it is invalid. */
 export function settingsIn(section: unknown): AgentsSettings {
   check(schema, section, 'agents')
   const settings = section as AgentsSettings

@@ -1,14 +1,17 @@
-/** The tokens that an agent may use: a budget of the name `tokens/<id>`, from which the agent spends. */
+/** An agent's token allowance: the budget `tokens/<id>`, from which the agent spends. */
 import type { FullAgent } from '../agent.ts'
 import { isEqual } from '../../../src/tasks/drift/difference.ts'
 import { fieldsIn } from '../../../src/tasks/drift/known.ts'
-import type { Write } from './agent-now.ts'
+import type { ControllerWrite } from './agent-now.ts'
 import type { SpaceEntries } from './entries.ts'
 
 export const tokensPrefix = 'tokens/'
 const schedules = { day: '0 0 * * *', month: '0 0 1 * *' }
 
-/** Undefined until the budget of this day or month is there, and for an agent without a limit. */
+/**
+ * Returns the agent's remaining tokens. Undefined if it has no limit, or until the budget for the current day or month
+ * exists.
+ */
 export function tokensLeft({ read }: SpaceEntries, { agent, models }: FullAgent, nowMs: number): number | undefined {
   const every = models?.tokens?.every
   if (every === undefined) return undefined
@@ -18,11 +21,11 @@ export function tokensLeft({ read }: SpaceEntries, { agent, models }: FullAgent,
   return typeof available === 'number' ? available : undefined
 }
 
-/** The writes that make the budget refill as the agent and its plan say. */
-export function tokenWrites({ read }: SpaceEntries, { agent, models }: FullAgent): readonly Write[] {
+/** Returns the writes that set the budget's refill schedule to what the agent and its plan specify. */
+export function tokenWrites({ read }: SpaceEntries, { agent, models }: FullAgent): readonly ControllerWrite[] {
   const { amount = 0, every = 'month' } = models?.tokens ?? {}
   const key = tokensPrefix + agent
   const { refill } = fieldsIn(read(key))
-  const wanted = { amount, every: schedules[every], timeZone: 'UTC' }
-  return (refill === undefined && amount === 0) || isEqual(refill, wanted) ? [] : [[key, 'refill', wanted]]
+  const desired = { amount, every: schedules[every], timeZone: 'UTC' }
+  return (refill === undefined && amount === 0) || isEqual(refill, desired) ? [] : [[key, 'refill', desired]]
 }

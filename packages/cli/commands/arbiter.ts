@@ -1,34 +1,37 @@
-/** Checks the arbiter of exclusive work, and moves the fleet to another one. */
+/** Commands that check the arbiter of exclusive tasks and migrate the fleet to another one. */
 import type { Examination } from '../../../src/node/arbiter/check.ts'
 import type { ArbiterStatus } from '../../../src/node/fleet/checked-arbiter.ts'
-import { UsageError, type Answer, type Call, type Command } from '../command.ts'
+import { UsageError, type CommandResult, type Call, type Command } from '../command.ts'
 
-const checkMs = 60_000
+const checkTimeoutMs = 60_000
 
-/** From this process, with its keys: before any node is set to the arbiter. */
-async function examineFromHere(call: Call, address: string): Promise<Answer> {
+/**
+ * Checks the arbiter from this process, with its credentials, so that it can be tested before any node is configured to
+ * use it.
+ */
+async function checkLocally(call: Call, address: string): Promise<CommandResult> {
   const [{ randomUUID }, { examine }, { openPlace, placeOfArbiter }] = await Promise.all([
     import('node:crypto'),
     import('../../../src/node/arbiter/check.ts'),
     import('../../../src/node/arbiter/place.ts'),
   ])
-  let place: ReturnType<typeof placeOfArbiter>
+  let location: ReturnType<typeof placeOfArbiter>
   try {
-    place = placeOfArbiter(address)
+    location = placeOfArbiter(address)
   } catch (error) {
     throw new UsageError(`ADDRESS: ${(error as Error).message}`)
   }
-  if (place.kind === 'node')
+  if (location.kind === 'node')
     throw new UsageError('ADDRESS: a node of the fleet is asked by others: leave out the address')
-  const arbiter = await openPlace(place, { environment: call.environment, keyFile: call.text('key-file') })
+  const arbiter = await openPlace(location, { environment: call.environment, keyFile: call.text('key-file') })
   try {
-    return answerOf(place.name, await examine(arbiter, `check/${randomUUID()}`))
+    return formatCheck(location.name, await examine(arbiter, `check/${randomUUID()}`))
   } finally {
     if (Symbol.asyncDispose in arbiter) await arbiter[Symbol.asyncDispose]?.()
   }
 }
 
-function answerOf(name: string, { fault, medianMs, slowestMs }: Examination, status?: ArbiterStatus): Answer {
+function formatCheck(name: string, { fault, medianMs, slowestMs }: Examination, status?: ArbiterStatus): CommandResult {
   const data = { name, medianMs, slowestMs, ...(fault !== undefined && { fault }), ...(status && { status }) }
   if (fault !== undefined) {
     const text = `${name} cannot be the arbiter: ${fault}`
@@ -51,9 +54,9 @@ export const arbiterCommands: readonly Command[] = [
     local: ({ args }) => args.length > 0,
     async run(call) {
       const [address] = call.args
-      if (address !== undefined) return examineFromHere(call, address)
-      const found = await call.client().call('checkArbiter', {}, { timeoutMs: checkMs })
-      return answerOf(found.status.name, found, found.status)
+      if (address !== undefined) return checkLocally(call, address)
+      const result = await call.client().call('checkArbiter', {}, { timeoutMs: checkTimeoutMs })
+      return formatCheck(result.status.name, result, result.status)
     },
   },
   {
@@ -63,7 +66,9 @@ export const arbiterCommands: readonly Command[] = [
     options: { force: { help: 'Do not wait for nodes that are away.' } },
     examples: ['skein arbiter accept'],
     async run(call) {
-      const { status } = await call.client().call('acceptArbiter', { force: call.has('force') }, { timeoutMs: checkMs })
+      const { status } = await call
+        .client()
+        .call('acceptArbiter', { force: call.has('force') }, { timeoutMs: checkTimeoutMs })
       return { data: status, text: `${status.name} is the arbiter of the fleet: exclusive work goes on` }
     },
   },

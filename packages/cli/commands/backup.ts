@@ -1,7 +1,7 @@
 /** Backs up a running node to one file, and restores it. */
 import { countText } from '../../../src/base/readable.ts'
-import { workMs } from '../client.ts'
-import { OutOfReach, Refused, dirOption, type Call, type Command } from '../command.ts'
+import { longRequestTimeoutMs } from '../client.ts'
+import { UnreachableError, CommandRejectedError, dirOption, type Call, type Command } from '../command.ts'
 import { sizeText } from '../screen.ts'
 import { dirOf } from '../reach-node.ts'
 
@@ -14,10 +14,10 @@ export const backupCommands: readonly Command[] = [
     examples: ['skein backup before-upgrade.skein'],
     async run(call) {
       const [file = ''] = call.args
-      // Loaded on demand, since it brings the stores along.
+      // Loaded on demand, because it imports the store implementations.
       const { saveBackup } = await import('../../../src/node/open/backup.ts')
-      const report = await saveBackup(pieces(call), file).catch((error: unknown) => {
-        throw call.stop.aborted ? new Refused('stopped', 'no file was written', '') : error
+      const report = await saveBackup(downloadBackup(call), file).catch((error: unknown) => {
+        throw call.stop.aborted ? new CommandRejectedError('stopped', 'no file was written', '') : error
       })
       return {
         data: { ...report, file },
@@ -46,30 +46,30 @@ export const backupCommands: readonly Command[] = [
         signal: call.stop,
         onProgress: (rows, of) => call.screen.progress(`${rows} of ${countText(of, 'row')} …`),
       }).catch((error: unknown) => {
-        throw error === call.stop.reason ? new Refused('stopped', `${dir} was not created`, '') : error
+        throw error === call.stop.reason ? new CommandRejectedError('stopped', `${dir} was not created`, '') : error
       })
       return { data: { ...report, dir }, text: `${countText(report.rows, 'row')} restored into ${dir}` }
     },
   },
 ]
 
-async function* pieces(call: Call): AsyncGenerator<Uint8Array, void, void> {
+async function* downloadBackup(call: Call): AsyncGenerator<Uint8Array, void, void> {
   const client = call.client()
-  // An operation answers in JSON, and this is a file of any size.
-  const response = await client.open('GET', '/v1/backup', { signal: call.stop, timeoutMs: workMs })
+  // Not an operation: operations respond in JSON, and a backup can be of any size.
+  const response = await client.open('GET', '/v1/backup', { signal: call.stop, timeoutMs: longRequestTimeoutMs })
   let sizeBytes = 0
-  let shown = 0
+  let reportedBytes = 0
   try {
-    for await (const piece of response as AsyncIterable<Buffer>) {
-      yield piece
-      sizeBytes += piece.length
-      if (sizeBytes - shown > 1_000_000) {
-        shown = sizeBytes
+    for await (const chunk of response as AsyncIterable<Buffer>) {
+      yield chunk
+      sizeBytes += chunk.length
+      if (sizeBytes - reportedBytes > 1_000_000) {
+        reportedBytes = sizeBytes
         call.screen.progress(`${sizeText(sizeBytes)} …`)
       }
     }
   } catch (error) {
-    const why = `the node at ${client.node} stopped sending: ${(error as Error).message}`
-    throw new OutOfReach('unreachable', why, 'No file was written. Try again.')
+    const message = `the node at ${client.node} stopped sending: ${(error as Error).message}`
+    throw new UnreachableError('unreachable', message, 'No file was written. Try again.')
   }
 }

@@ -1,27 +1,27 @@
-/** Lists, shows and decides conflicts, which are changes that merging could not settle. */
+/** Commands that list, show and resolve conflicts: concurrent changes that merging alone cannot reconcile. */
 import { oneLine, sentence, durationText, valueText } from '../../../src/base/readable.ts'
 import type { Dot } from '../../../src/crdt/dot.ts'
 import type { Choice } from '../../../src/conflicts/record/choice.ts'
 import type { Conflict } from '../../../src/conflicts/decide/evidence.ts'
 import { dotOf } from '../../../src/conflicts/dots.ts'
 import { severities } from '../../../src/conflicts/rules/rule.ts'
-import { choiceText, currentText, decidesWords, verdictText } from '../../../src/conflicts/words.ts'
+import { choiceText, currentText, deciderLabels, verdictText } from '../../../src/conflicts/words.ts'
 import type { ConflictView } from '../../../src/node/conflicts/node-conflicts.ts'
 import { historyTexts } from '../../../src/crdt/handles/history-text.ts'
 import type { ArgumentsOf } from '../../../src/service/calls.ts'
-import type { ActionAnswer } from '../../../src/service/conflict-service.ts'
+import type { ActionResponse } from '../../../src/service/conflict-service.ts'
 import { pagesOf, type Client, type AsTyped } from '../client.ts'
-import { Refused, UsageError, countOf, parseOperations, reasonOption, parseValue } from '../command.ts'
-import type { Answer, Call, Cell, Command, Options, Tone } from '../command.ts'
+import { CommandRejectedError, UsageError, countOption, parseOperations, reasonOption, parseValue } from '../command.ts'
+import type { CommandResult, Call, Cell, Command, Options, Tone } from '../command.ts'
 import { programName } from '../program.ts'
 import { agoText, short } from '../screen.ts'
-import { missingText, timeOf, waitOption } from './entries.ts'
+import { unmetWriteConcernText, parseDurationArgument, waitOption } from './entries.ts'
 
 const id = { name: 'ID' } as const
-const inSpace: Options = { space: { takes: 'SPACE', help: 'Look only in this space.' } }
+const spaceOption: Options = { space: { takes: 'SPACE', help: 'Look only in this space.' } }
 
 const actionOptions: Options = {
-  ...inSpace,
+  ...spaceOption,
   ...reasonOption,
   ...waitOption,
 }
@@ -97,10 +97,10 @@ export const conflictCommands: readonly Command[] = [
     says: 'show a conflict with everything that is needed to decide it',
     more: 'The first characters of the id are enough. `skein ui` shows more: what each side had seen, the values before, and the changes around it. So does --json.',
     args: [id],
-    options: inSpace,
+    options: spaceOption,
     examples: ['skein conflicts show 7d2f03aa', 'skein conflicts show 7d2f03aa --json'],
     async run(call) {
-      const conflict = await look(call, await idOf(call))
+      const conflict = await fetchConflict(call, await resolveId(call))
       return { data: conflict, text: conflictLines(conflict, Date.now()).join('\n') }
     },
   },
@@ -126,8 +126,8 @@ export const conflictCommands: readonly Command[] = [
       if (reason === undefined) throw new UsageError('--reason must say why the entries contradict each other')
       const dots = call.has('dot') ? call.texts('dot').map(parseDot) : undefined
       const answer = await call.client().call('raise', { space, keys, dots, reason, severity, wait })
-      // A report that changed nothing still names its conflict.
-      return { ...done({ ...answer, changed: true }, handled), data: answer }
+      // Print the conflict's id and stage even if the report changed nothing.
+      return { ...actionResult({ ...answer, changed: true }, stageSummary), data: answer }
     },
   },
   {
@@ -141,17 +141,17 @@ export const conflictCommands: readonly Command[] = [
       `skein conflicts resolve 7d2f03aa --revision 9c1e22ab --write '{"key": "stock", "type": "counter", "op": "incr", "by": 2}'`,
     ],
     async run(call) {
-      const conflict = await look(call, await idOf(call))
-      const choice = choiceOf(call, conflict)
-      return done(
+      const conflict = await fetchConflict(call, await resolveId(call))
+      const choice = parseChoice(call, conflict)
+      return actionResult(
         await call.client().call('resolve', {
-          ...(await actionOn(call, conflict.id)),
-          revision: revisionOf(call, conflict),
+          ...(await actionArgs(call, conflict.id)),
+          revision: resolveRevision(call, conflict),
           choice,
         }),
-        (now) =>
-          now.state === 'settled'
-            ? `decided: ${choiceText(choice, now.branches)}`
+        (updated) =>
+          updated.state === 'settled'
+            ? `decided: ${choiceText(choice, updated.branches)}`
             : 'decided, but another change has reopened it: look at it again',
       )
     },
@@ -162,7 +162,7 @@ export const conflictCommands: readonly Command[] = [
     args: [id],
     options: actionOptions,
     examples: ['skein conflicts ack 7d2f03aa --agent ada'],
-    run: async (call) => done(await call.client().call('ack', await actionOn(call)), handled),
+    run: async (call) => actionResult(await call.client().call('ack', await actionArgs(call)), stageSummary),
   },
   {
     name: 'conflicts assign',
@@ -171,7 +171,10 @@ export const conflictCommands: readonly Command[] = [
     options: actionOptions,
     examples: ['skein conflicts assign 7d2f03aa ada', 'skein conflicts assign 7d2f03aa'],
     run: async (call) =>
-      done(await call.client().call('assign', { ...(await actionOn(call)), to: call.args[1] ?? null }), handled),
+      actionResult(
+        await call.client().call('assign', { ...(await actionArgs(call)), to: call.args[1] ?? null }),
+        stageSummary,
+      ),
   },
   {
     name: 'conflicts snooze',
@@ -180,8 +183,8 @@ export const conflictCommands: readonly Command[] = [
     options: actionOptions,
     examples: ['skein conflicts snooze 7d2f03aa 4h'],
     async run(call) {
-      const forMs = timeOf(call.args[1] ?? '', 's')
-      return done(await call.client().call('snooze', { ...(await actionOn(call)), forMs }), handled)
+      const forMs = parseDurationArgument(call.args[1] ?? '', 's')
+      return actionResult(await call.client().call('snooze', { ...(await actionArgs(call)), forMs }), stageSummary)
     },
   },
   {
@@ -197,15 +200,15 @@ export const conflictCommands: readonly Command[] = [
       "skein conflicts propose 7d2f03aa --revision 9c1e22ab --keep-both --confidence 0.8 --reason 'two orders'",
     ],
     async run(call) {
-      const conflict = await look(call, await idOf(call))
+      const conflict = await fetchConflict(call, await resolveId(call))
       const confidence = call.text('confidence')
       const proposal = {
-        ...(await actionOn(call, conflict.id)),
-        revision: revisionOf(call, conflict),
-        choice: choiceOf(call, conflict),
-        ...(confidence !== undefined && { confidence: shareOf(confidence) }),
+        ...(await actionArgs(call, conflict.id)),
+        revision: resolveRevision(call, conflict),
+        choice: parseChoice(call, conflict),
+        ...(confidence !== undefined && { confidence: parseFraction(confidence) }),
       }
-      return done(await call.client().call('propose', proposal), handled)
+      return actionResult(await call.client().call('propose', proposal), stageSummary)
     },
   },
 ]
@@ -217,25 +220,25 @@ const severityTones: Readonly<Record<Conflict['severity'], Tone>> = {
   critical: 'bad',
 }
 
-/** The conflict's stage in words. */
+/** Formats the conflict's stage, owner and due time. */
 function stageText({ stage, owner, snoozed, overdue, dueAt }: Conflict, nowMs: number): string {
   if (stage === 'resolved' || stage === 'dismissed') return stage
-  const words = [
+  const phrases = [
     stage === 'snoozed' && snoozed !== undefined ? `put off for ${durationText(snoozed.untilMs - nowMs)}` : stage,
     ...(owner === undefined || stage === 'snoozed' ? [] : [`with ${owner}`]),
     overdue ? `overdue for ${durationText(nowMs - dueAt)}` : `due in ${durationText(dueAt - nowMs)}`,
   ]
-  return oneLine(words.join(', '))
+  return oneLine(phrases.join(', '))
 }
 
-/** What happened, the sides, what was said about it, and the command that decides it. */
+/** Formats a conflict: its summary, sides, verdicts, proposals and decisions, and the command that resolves it. */
 export function conflictLines(conflict: Conflict, nowMs: number): string[] {
   const { id, revision, space, severity, rule, summary, branches, proposals, decisions, task, verdicts = [] } = conflict
   const because = (reason: string | undefined): string => (reason === undefined ? '' : ` (${reason})`)
   const sides = branches.map(({ agent, at, reason, did, beside }, index) => {
     const changes = [...did, ...beside].map(({ over, ...part }) => ({ ...part, supersedes: over }))
-    const [what] = historyTexts([{ cleared: false, changes }])
-    return `side ${index + 1}, ${agent} at ${new Date(at).toISOString()}: ${what}${because(reason)}`
+    const [description] = historyTexts([{ cleared: false, changes }])
+    return `side ${index + 1}, ${agent} at ${new Date(at).toISOString()}: ${description}${because(reason)}`
   })
   const current = task === undefined ? currentText(conflict) : ''
   const decide =
@@ -256,34 +259,35 @@ export function conflictLines(conflict: Conflict, nowMs: number): string[] {
     }),
     ...(conflict.state === 'open'
       ? [
-          `${conflict.advice} ${sentence(decidesWords[conflict.isEscalated ? 'person' : conflict.decides])}`,
+          `${conflict.advice} ${sentence(deciderLabels[conflict.isEscalated ? 'person' : conflict.decides])}`,
           `${programName} ${decide} --reason '…'`,
         ]
       : []),
   ].map(oneLine)
 }
 
-async function list(call: Call): Promise<Answer> {
-  const limit = countOf(call, 'limit', 100)
+async function list(call: Call): Promise<CommandResult> {
+  const limit = countOption(call, 'limit', 100)
   const query = {
     space: call.args[0],
     overdue: call.has('overdue') || undefined,
     severity: call.text('severity'),
     ...Object.fromEntries(['prefix', 'rule', 'state', 'stage', 'owner'].map((name) => [name, call.text(name)])),
   }
-  const found: Conflict[] = []
-  let isMore = false
-  // A node lists conflicts by id. With a limit, ask for each severity in turn, so that the worst ones are included.
+  const conflicts: Conflict[] = []
+  let hasMore = false
+  // The node lists conflicts in id order. Query one severity at a time, so that the limit never excludes the most
+  // severe.
   for (const severity of query.severity === undefined ? severities.toReversed() : [query.severity]) {
-    for await (const conflict of listed(call.client(), { ...query, severity })) {
-      isMore = found.length >= limit
-      if (isMore) break
-      found.push(conflict)
+    for await (const conflict of listConflicts(call.client(), { ...query, severity })) {
+      hasMore = conflicts.length >= limit
+      if (hasMore) break
+      conflicts.push(conflict)
     }
-    if (isMore) break
+    if (hasMore) break
   }
   const nowMs = Date.now()
-  const rows = found.toSorted(byWeight).map((conflict): Cell[] => {
+  const rows = conflicts.toSorted(bySeverity).map((conflict): Cell[] => {
     const { severity, space, rule, keys, branches, raisedAt } = conflict
     const agents = [...new Set(branches.map(({ agent }) => agent))].join(', ')
     const stage = stageText(conflict, nowMs)
@@ -299,87 +303,93 @@ async function list(call: Call): Promise<Answer> {
     ]
   })
   const columns = ['id', 'severity', 'space', 'entries', 'rule', 'agents', 'raised', 'state']
-  const more = isMore ? ' There are more: use --limit N.' : ''
+  const more = hasMore ? ' There are more: use --limit N.' : ''
   return {
-    data: found,
+    data: conflicts,
     text: { columns, rows, none: 'no conflicts' },
-    ...(found.length > 0 &&
+    ...(conflicts.length > 0 &&
       call.screen.isTerminal && {
-        note: `${programName} conflicts show ${short(found[0]?.id ?? '')} shows the details of a conflict.${more}`,
+        note: `${programName} conflicts show ${short(conflicts[0]?.id ?? '')} shows the details of a conflict.${more}`,
       }),
   }
 }
 
-/** The most severe first, then the oldest. */
-function byWeight(one: Conflict, other: Conflict): number {
+/** Orders by descending severity, then oldest first. */
+function bySeverity(a: Conflict, b: Conflict): number {
   const weight = ({ severity }: Conflict): number => severities.indexOf(severity)
-  return weight(other) - weight(one) || one.raisedAt - other.raisedAt
+  return weight(b) - weight(a) || a.raisedAt - b.raisedAt
 }
 
-async function* listed(client: Client, query: AsTyped<ArgumentsOf<'conflicts'>>): AsyncGenerator<Conflict, void, void> {
+async function* listConflicts(
+  client: Client,
+  query: AsTyped<ArgumentsOf<'conflicts'>>,
+): AsyncGenerator<Conflict, void, void> {
   for await (const { conflicts } of pagesOf(client, 'conflicts', query)) yield* conflicts
 }
 
-/** Completes an abbreviated id. */
-async function idOf(call: Call): Promise<string> {
-  const given = call.args[0] ?? ''
-  if (given.length === 32) return given
-  if (!/^[0-9a-f]{4,31}$/.test(given))
-    throw new UsageError(`ID is the first four or more digits of an id, not ${given}`)
-  const found: string[] = []
-  const query = { space: call.text('space'), state: 'all', conflict: given }
-  for await (const conflict of listed(call.client(), query)) found.push(conflict.id)
-  const [only, another] = found
+/** Expands an abbreviated id to the full id. */
+async function resolveId(call: Call): Promise<string> {
+  const prefix = call.args[0] ?? ''
+  if (prefix.length === 32) return prefix
+  if (!/^[0-9a-f]{4,31}$/.test(prefix))
+    throw new UsageError(`ID is the first four or more digits of an id, not ${prefix}`)
+  const matches: string[] = []
+  const query = { space: call.text('space'), state: 'all', conflict: prefix }
+  for await (const conflict of listConflicts(call.client(), query)) matches.push(conflict.id)
+  const [only, another] = matches
   if (only === undefined)
-    throw new Refused(
+    throw new CommandRejectedError(
       'unknown_conflict',
-      `no conflict begins with ${given}`,
+      `no conflict begins with ${prefix}`,
       `List them with \`${programName} conflicts ls\`.`,
     )
-  if (another !== undefined) throw new UsageError(`${found.length} conflicts begin with ${given}: give more digits`)
+  if (another !== undefined) throw new UsageError(`${matches.length} conflicts begin with ${prefix}: give more digits`)
   return only
 }
 
-async function look(call: Call, whole: string): Promise<ConflictView> {
-  const [client, one] = [call.client(), { conflict: whole, space: call.text('space') }]
-  const [conflict, { items }] = await Promise.all([client.call('conflict', one), client.call('conflictHistory', one)])
+async function fetchConflict(call: Call, fullId: string): Promise<ConflictView> {
+  const [client, query] = [call.client(), { conflict: fullId, space: call.text('space') }]
+  const [conflict, { items }] = await Promise.all([
+    client.call('conflict', query),
+    client.call('conflictHistory', query),
+  ])
   return { ...conflict, history: items }
 }
 
-/** What every action on a conflict takes. */
-async function actionOn(call: Call, conflict?: string) {
+/** Returns the arguments common to all actions on a conflict. */
+async function actionArgs(call: Call, conflict?: string) {
   const [space, wait, reason] = ['space', 'wait', 'reason'].map((option) => call.text(option))
-  return { conflict: conflict ?? (await idOf(call)), space, wait, reason }
+  return { conflict: conflict ?? (await resolveId(call)), space, wait, reason }
 }
 
-function done(answer: ActionAnswer, words: (now: Conflict) => string): Answer {
-  const { changed, reached, conflict } = answer
-  const text = !changed ? 'nothing to change' : conflict === undefined ? 'done' : words(conflict)
-  return { data: answer, text, note: missingText(answer), yes: reached?.met !== false }
+function actionResult(response: ActionResponse, describe: (conflict: Conflict) => string): CommandResult {
+  const { changed, reached, conflict } = response
+  const text = !changed ? 'nothing to change' : conflict === undefined ? 'done' : describe(conflict)
+  return { data: response, text, note: unmetWriteConcernText(response), yes: reached?.met !== false }
 }
 
-function handled(now: Conflict): string {
-  return `${short(now.id)} is ${stageText(now, Date.now())}`
+function stageSummary(conflict: Conflict): string {
+  return `${short(conflict.id)} is ${stageText(conflict, Date.now())}`
 }
 
 const choices = ['pick', 'value', 'write', 'keep-both', 'compensate', 'dismiss']
 
-function choiceOf(call: Call, { branches }: Conflict): Choice {
-  const given = choices.filter((name) => call.has(name))
-  const [kind] = given
-  if (given.length !== 1) throw new UsageError(`give one of ${choices.map((name) => `--${name}`).join(', ')}`)
+function parseChoice(call: Call, { branches }: Conflict): Choice {
+  const selected = choices.filter((name) => call.has(name))
+  const [kind] = selected
+  if (selected.length !== 1) throw new UsageError(`give one of ${choices.map((name) => `--${name}`).join(', ')}`)
   const text = call.text(kind ?? '') ?? ''
   const undone = call.text('undo')
   if (undone !== undefined && kind !== 'compensate') throw new UsageError('--undo goes with --compensate')
   switch (kind) {
     case 'pick':
-      return { kind, branch: sideOf('pick', text, branches) }
+      return { kind, branch: parseSide('pick', text, branches) }
     case 'value':
       return { kind: 'write', value: parseValue(text) as NonNullable<Choice['value']> }
     case 'write':
       return { kind, operations: parseOperations(text) }
     case 'compensate':
-      return { kind, action: text, ...(undone !== undefined && { branch: sideOf('undo', undone, branches) }) }
+      return { kind, action: text, ...(undone !== undefined && { branch: parseSide('undo', undone, branches) }) }
     case 'dismiss':
       return { kind }
     default:
@@ -394,26 +404,26 @@ function parseDot(text: string): Dot {
   return dot
 }
 
-function sideOf(option: string, text: string, branches: Conflict['branches']): Dot {
+function parseSide(option: string, text: string, branches: Conflict['branches']): Dot {
   const byName = branches.find(({ dot: { origin, seq } }) => text === `${origin}-${seq}`)
   const side = byName ?? (/^\d+$/.test(text) ? branches[Number(text) - 1] : undefined)
   if (side === undefined) throw new UsageError(`--${option} is a side from 1 to ${branches.length}, not ${text}`)
   return side.dot
 }
 
-/** The revision that the user looked at. It must be given, since the conflict may have changed since. */
-function revisionOf(call: Call, { revision, decisions }: Conflict): string {
-  const given = call.text('revision')
-  if (given === undefined || given.length < 4) {
+/** Expands `--revision`. The option is required, because the conflict may have changed since the user reviewed it. */
+function resolveRevision(call: Call, { revision, decisions }: Conflict): string {
+  const prefix = call.text('revision')
+  if (prefix === undefined || prefix.length < 4) {
     throw new UsageError('--revision is missing: `conflicts show` prints it, and its first four digits are enough')
   }
-  // A repeated decision may name the revision that it was first made on.
-  const known = [revision, ...decisions.map((decision) => decision.revision)]
-  return known.find((one) => one.startsWith(given)) ?? given
+  // A retried decision may name the revision on which it was first made.
+  const revisions = [revision, ...decisions.map((decision) => decision.revision)]
+  return revisions.find((candidate) => candidate.startsWith(prefix)) ?? prefix
 }
 
-function shareOf(text: string): number {
-  const share = Number(text)
-  if (text.trim() === '' || !(share >= 0 && share <= 1)) throw new UsageError(`SHARE is from 0 to 1, not ${text}`)
-  return share
+function parseFraction(text: string): number {
+  const fraction = Number(text)
+  if (text.trim() === '' || !(fraction >= 0 && fraction <= 1)) throw new UsageError(`SHARE is from 0 to 1, not ${text}`)
+  return fraction
 }

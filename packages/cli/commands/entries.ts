@@ -1,12 +1,21 @@
-/** Reads and writes entries. */
+/** Commands that read and write entries. */
 import { valueText } from '../../../src/base/readable.ts'
 import type { ArgumentsOf } from '../../../src/service/calls.ts'
-import { answerMs, ifFound, pagesOf, type Client, type AsTyped } from '../client.ts'
-import { Refused, UsageError, countOf, fieldsOf, numberOf, sayable, parseValue, wholeNumber } from '../command.ts'
-import type { Answer, Call, Command, Options, Table } from '../command.ts'
+import { responseTimeoutMs, ifFound, pagesOf, type Client, type AsTyped } from '../client.ts'
+import {
+  CommandRejectedError,
+  UsageError,
+  countOption,
+  fieldsOf,
+  integerOption,
+  toErrorReport,
+  parseValue,
+  parseIntegerArgument,
+} from '../command.ts'
+import type { CommandResult, Call, Command, Options, Table } from '../command.ts'
 import { duration } from '../config-values.ts'
-import type { EntryAnswer as Entry } from '../../../src/service/service.ts'
-import type { TypedOperation, WriteAnswer } from '../../../src/service/writes.ts'
+import type { EntryResponse as Entry } from '../../../src/service/service.ts'
+import type { TypedOperation, WriteOutcome } from '../../../src/service/writes.ts'
 import { short } from '../screen.ts'
 import { historyTexts } from '../../../src/crdt/handles/history-text.ts'
 import { programName } from '../program.ts'
@@ -34,7 +43,7 @@ const writeOptions: Options = {
   'if-version': { takes: 'VERSION', help: 'Write only if the entry has this version, as `get --json` shows it.' },
 }
 /** For writes that cannot expire: deletions, counters and claims. */
-const { ttl: _ttl, ...lastingOptions } = writeOptions
+const { ttl: _ttl, ...nonExpiringOptions } = writeOptions
 
 const basedOnOption: Options = {
   'based-on': {
@@ -43,8 +52,8 @@ const basedOnOption: Options = {
   },
 }
 
-/** The most entries that a node lists in one answer. */
-const pageEntries = 1000
+/** Maximum number of entries that a node returns in one response. */
+const pageSize = 1000
 
 function valuesCommand(op: string, type: string, says: string, example: string): Command {
   return {
@@ -53,7 +62,7 @@ function valuesCommand(op: string, type: string, says: string, example: string):
     args: [space, key, values],
     options: writeOptions,
     examples: [example],
-    run: async (call) => written(await operate(call, { type, op, values: valuesOf(call) }), call),
+    run: async (call) => writeResult(await applyEntryOperation(call, { type, op, values: valuesOf(call) }), call),
   }
 }
 
@@ -71,16 +80,17 @@ export const entryCommands: readonly Command[] = [
     examples: ['skein get tasks t-42', 'skein get tasks t-42 --json', 'skein get runs notes --newest 20'],
     async run(call) {
       const query = { ...entryOf(call), type: call.text('type'), after: call.text('after') }
-      const [siblings, newest] = [call.has('siblings'), numberOf(call, 'newest')]
-      const asked = call.client().call('get', { ...query, siblings, newest })
+      const [siblings, newest] = [call.has('siblings'), integerOption(call, 'newest')]
+      const request = call.client().call('get', { ...query, siblings, newest })
       const entry = await ifFound(
-        asked.catch((error: unknown) => {
-          const isInPages = error instanceof Refused && error.code === 'answer_too_large' && !siblings && !newest
-          if (!isInPages) throw error
-          return inPages(call.client(), query)
+        request.catch((error: unknown) => {
+          const needsPaging =
+            error instanceof CommandRejectedError && error.code === 'answer_too_large' && !siblings && !newest
+          if (!needsPaging) throw error
+          return getPaged(call.client(), query)
         }),
       )
-      if (entry === undefined) return missing(call)
+      if (entry === undefined) return entryNotFound(call)
       const others = (entry.concurrent ?? []).map(
         ({ value, agent, at }) => `also: ${valueText(value)}  (${agent}, ${new Date(at).toISOString()})`,
       )
@@ -104,38 +114,41 @@ export const entryCommands: readonly Command[] = [
         value === undefined
           ? { type: 'record', op: 'set', fields: fieldsOf(pairs) }
           : { type: 'register', op: 'set', value: parseValue(value) }
-      return written(await operate(call, operation), call)
+      return writeResult(await applyEntryOperation(call, operation), call)
     },
   },
   {
     name: 'del',
     says: 'delete an entry',
     args: [space, key],
-    options: { ...lastingOptions, ...basedOnOption },
+    options: { ...nonExpiringOptions, ...basedOnOption },
     examples: ['skein del tasks t-42'],
     async run(call) {
-      const asked = writing(call)
-      const gone = await ifFound(call.client().call('delete', { ...entryOf(call), ...asked }, patienceFor(asked)))
-      return gone === undefined ? missing(call) : { ...written(gone, call), text: 'deleted' }
+      const writeArgs = parseWriteOptions(call)
+      const response = await ifFound(
+        call.client().call('delete', { ...entryOf(call), ...writeArgs }, requestTimeoutFor(writeArgs)),
+      )
+      return response === undefined ? entryNotFound(call) : { ...writeResult(response, call), text: 'deleted' }
     },
   },
   {
     name: 'incr',
     says: 'add BY to a counter, or 1',
     args: [space, key, { name: 'BY', optional: true }],
-    options: lastingOptions,
+    options: nonExpiringOptions,
     examples: ['skein incr stats runs', 'skein incr stats runs -5'],
     async run(call) {
-      const by = wholeNumber(call.args[2] ?? '1', 'BY')
-      const wrote = await operate(call, { type: 'counter', op: 'incr', by })
-      const answer = written(wrote, call)
+      const by = parseIntegerArgument(call.args[2] ?? '1', 'BY')
+      const response = await applyEntryOperation(call, { type: 'counter', op: 'incr', by })
+      const result = writeResult(response, call)
       try {
         const { value } = await call.client().call('get', { ...entryOf(call), type: 'counter' })
-        return { ...answer, data: { ...wrote, value }, text: valueText(value) }
+        return { ...result, data: { ...response, value }, text: valueText(value) }
       } catch (error) {
-        // The amount was added, even if this caller may not read the total. An error here would invite a second attempt.
-        if (sayable(error) === undefined) throw error
-        return answer
+        // The increment succeeded even if the caller may not read the total. Reporting an error would invite a retry,
+        // which would count twice.
+        if (toErrorReport(error) === undefined) throw error
+        return result
       }
     },
   },
@@ -147,35 +160,38 @@ export const entryCommands: readonly Command[] = [
     says: 'acquire or renew a claim',
     more: 'Prints the fence, a number that grows with each new holder. A claim alone is not a lock: what you change should refuse a lower fence than it has seen. TIME is 60s by default.',
     args: [space, key, { name: 'TIME', optional: true }],
-    options: { fence: { takes: 'FENCE', help: 'Renew the claim that you hold with this fence.' }, ...lastingOptions },
+    options: {
+      fence: { takes: 'FENCE', help: 'Renew the claim that you hold with this fence.' },
+      ...nonExpiringOptions,
+    },
     examples: [
       'skein claim tasks t-42/claim 60s --agent agent-7',
       'skein claim tasks t-42/claim 60s --fence 1 --agent agent-7',
     ],
     async run(call) {
       const [, , time = '60s'] = call.args
-      const ttlMs = timeOf(time, 's')
+      const ttlMs = parseDurationArgument(time, 's')
       const fence = call.text('fence')
       const operation =
         fence === undefined
           ? { type: 'claim', op: 'acquire', ttlMs }
-          : { type: 'claim', op: 'renew', fence: wholeNumber(fence, 'FENCE'), ttlMs }
-      const wrote = await operate(call, operation)
-      const held = wrote.result as { readonly fence?: number } | undefined
-      const answer = written(wrote, call)
-      return { ...answer, data: { ...wrote, ...held }, text: `held under fence ${held?.fence ?? fence ?? ''}` }
+          : { type: 'claim', op: 'renew', fence: parseIntegerArgument(fence, 'FENCE'), ttlMs }
+      const response = await applyEntryOperation(call, operation)
+      const claim = response.result as { readonly fence?: number } | undefined
+      const result = writeResult(response, call)
+      return { ...result, data: { ...response, ...claim }, text: `held under fence ${claim?.fence ?? fence ?? ''}` }
     },
   },
   {
     name: 'release',
     says: 'release a claim',
     args: [space, key, { name: 'FENCE' }],
-    options: lastingOptions,
+    options: nonExpiringOptions,
     examples: ['skein release tasks t-42/claim 1 --agent agent-7'],
     async run(call) {
-      const fence = wholeNumber(call.args[2] ?? '', 'FENCE')
-      const answer = written(await operate(call, { type: 'claim', op: 'release', fence }), call)
-      return { ...answer, text: 'released' }
+      const fence = parseIntegerArgument(call.args[2] ?? '', 'FENCE')
+      const result = writeResult(await applyEntryOperation(call, { type: 'claim', op: 'release', fence }), call)
+      return { ...result, text: 'released' }
     },
   },
   {
@@ -190,22 +206,22 @@ export const entryCommands: readonly Command[] = [
     examples: ['skein ls tasks', 'skein ls tasks t- --where status:todo --limit 10'],
     async run(call) {
       const [inSpace = '', prefix] = call.args
-      const most = countOf(call, 'limit')
+      const most = countOption(call, 'limit')
       const none = prefix === undefined ? `${inSpace} has no entries` : `${inSpace} has no entries under ${prefix}`
-      const tableOf = (some: readonly Entry[]): Table => ({
+      const tableOf = (page: readonly Entry[]): Table => ({
         columns: ['key', 'type', 'value'],
-        rows: some.map(row),
+        rows: page.map(row),
         none,
       })
       const entries: Entry[] = []
-      for await (const entry of listed(call.client(), inSpace, {
+      for await (const entry of listEntriesPaged(call.client(), inSpace, {
         prefix,
         where: call.texts('where'),
         after: call.text('after'),
         most,
       })) {
         // Print tables page by page, so that the first entries appear at once. JSON output is a single value.
-        if (!call.json && entries.length === pageEntries) {
+        if (!call.json && entries.length === pageSize) {
           call.screen.table(tableOf(entries.splice(0)))
           await call.screen.hasRoom()
         }
@@ -248,13 +264,17 @@ export const entryCommands: readonly Command[] = [
       const pages = pagesOf(call.client(), 'history', { ...entryOf(call), limit: 1000 })
       const items = ((await ifFound(Array.fromAsync(pages))) ?? []).flatMap((page) => page.items)
       const texts = historyTexts(items)
-      const most = countOf(call, 'limit')
-      const shown = items.slice(-most)
+      const limit = countOption(call, 'limit')
+      const recent = items.slice(-limit)
       const rows = items
-        .map(({ at, agent, reason = '' }, place) => [new Date(at).toISOString(), agent, texts[place] ?? '', reason])
-        .slice(-most)
+        .map(({ at, agent, reason = '' }, index) => [new Date(at).toISOString(), agent, texts[index] ?? '', reason])
+        .slice(-limit)
       const none = `no history of ${call.args[1] ?? ''} in the log`
-      return { data: shown, text: { columns: ['at', 'agent', 'change', 'reason'], rows, none }, yes: shown.length > 0 }
+      return {
+        data: recent,
+        text: { columns: ['at', 'agent', 'change', 'reason'], rows, none },
+        yes: recent.length > 0,
+      }
     },
   },
 ]
@@ -264,14 +284,14 @@ function row({ key: name, type, value, concurrent, failure }: Entry): readonly s
   return [name, type, concurrent === undefined ? text : `${text}  (and ${concurrent.length} concurrent)`]
 }
 
-/** Reads an entry that is too large for one answer. */
-async function inPages(client: Client, query: AsTyped<ArgumentsOf<'get'>>): Promise<Entry> {
-  const pages = await Array.fromAsync(pagesOf(client, 'get', { ...query, limit: pageEntries }))
+/** Reads, page by page, an entry that is too large for one response. */
+async function getPaged(client: Client, query: AsTyped<ArgumentsOf<'get'>>): Promise<Entry> {
+  const pages = await Array.fromAsync(pagesOf(client, 'get', { ...query, limit: pageSize }))
   return { ...(pages.at(-1) as Entry), value: pages.flatMap(({ value }) => value as readonly unknown[]) }
 }
 
-/** Lists entries page by page, so that a large space needs no large answer. */
-export async function* listed(
+/** Lists entries page by page, so that a large space does not require a large response. */
+export async function* listEntriesPaged(
   client: Client,
   inSpace: string,
   {
@@ -286,23 +306,23 @@ export async function* listed(
     readonly most?: number
   },
 ): AsyncGenerator<Entry, void, void> {
-  let left = most
-  const query = { space: inSpace, prefix, where, after, limit: Math.min(pageEntries, most) }
+  let remaining = most
+  const query = { space: inSpace, prefix, where, after, limit: Math.min(pageSize, most) }
   for await (const { entries } of pagesOf(client, 'list', query)) {
     for (const entry of entries) {
       const { key, type, isLarge } = entry
-      yield isLarge === true ? await inPages(client, { space: inSpace, key, type }) : entry
-      if (--left === 0) return
+      yield isLarge === true ? await getPaged(client, { space: inSpace, key, type }) : entry
+      if (--remaining === 0) return
     }
   }
 }
 
-/** The entry that the call names. */
+/** Returns the space and key named on the command line. */
 function entryOf({ args: [inSpace = '', name = ''] }: Call) {
   return { space: inSpace, key: name }
 }
 
-function missing(call: Call): Answer {
+function entryNotFound(call: Call): CommandResult {
   const { space: inSpace, key: name } = entryOf(call)
   return { data: null, text: `${inSpace} has no entry ${name}`, yes: false }
 }
@@ -311,8 +331,8 @@ function valuesOf({ args }: Call): unknown[] {
   return args.slice(2).map(parseValue)
 }
 
-/** Parses `90s` or `5m`. A plain number such as `60` has the given unit. */
-export function timeOf(text: string, unit: 's' | 'ms'): number {
+/** Parses a duration such as `90s` or `5m` into milliseconds. A bare number such as `60` is in `unit`. */
+export function parseDurationArgument(text: string, unit: 's' | 'ms'): number {
   try {
     return duration.read(/^\d+$/.test(text) ? `${text}${unit}` : text)
   } catch (error) {
@@ -320,44 +340,44 @@ export function timeOf(text: string, unit: 's' | 'ms'): number {
   }
 }
 
-/** Writes to an entry, by default the one that the call names. */
-export async function operate(
+/** Applies an operation to an entry, by default the one named on the command line. */
+export async function applyEntryOperation(
   call: Call,
   operation: TypedOperation,
   [inSpace = '', name = '']: readonly string[] = call.args,
-): Promise<WriteAnswer> {
-  const asked = writing(call)
-  return call.client().call('op', { space: inSpace, key: name, operation, ...asked }, patienceFor(asked))
+): Promise<WriteOutcome> {
+  const writeArgs = parseWriteOptions(call)
+  return call.client().call('op', { space: inSpace, key: name, operation, ...writeArgs }, requestTimeoutFor(writeArgs))
 }
 
-/** What every write to an entry takes. */
-function writing(call: Call) {
+/** Parses the options common to all writes. */
+function parseWriteOptions(call: Call) {
   const [wait, reason, durability, ifMatch] = ['wait', 'reason', 'durability', 'if-version'].map((name) =>
     call.text(name),
   )
   const [timeoutMs, ttlMs] = ['timeout', 'ttl'].map((name) => {
     const text = call.text(name)
-    return text === undefined ? undefined : timeOf(text, 's')
+    return text === undefined ? undefined : parseDurationArgument(text, 's')
   })
   return { wait, reason, durability, ifMatch, basedOn: call.text('based-on'), timeoutMs, ttlMs }
 }
 
-/** The node may wait for so long before it answers. */
-function patienceFor({ timeoutMs = 0 }: ReturnType<typeof writing>) {
-  return { timeoutMs: answerMs + timeoutMs }
+/** Extends the response timeout by the time that the node may spend waiting for the write concern. */
+function requestTimeoutFor({ timeoutMs = 0 }: ReturnType<typeof parseWriteOptions>) {
+  return { timeoutMs: responseTimeoutMs + timeoutMs }
 }
 
-/** Names the disks that an applied write has not reached. Empty if it is as safe as the caller wanted. */
-export function missingText({ durable, reached }: Pick<WriteAnswer, 'durable' | 'reached'>): string {
+/** Describes the disks that an applied write has not reached. Returns an empty string if the write concern was met. */
+export function unmetWriteConcernText({ durable, reached }: Pick<WriteOutcome, 'durable' | 'reached'>): string {
   if (durable && reached?.met !== false) return ''
   const missing = durable ? `not yet at ${reached?.missing.join(', ') || 'enough peers'}` : 'not yet on the disk'
   return `${missing}: the write is applied here, and the node continues to save and send it`
 }
 
-/** The exit code is 1 if the write did not reach the disks in time. */
-function written(wrote: WriteAnswer, call: Call): Answer {
-  const text = wrote.changed ? 'written' : 'nothing to change'
-  if (call.text('wait') === 'none') return { data: wrote, text: `${text}, without waiting for the disk` }
-  const note = missingText(wrote)
-  return { data: wrote, text, note, yes: note === '' }
+/** Formats the result of a write. The exit code is 1 if the write concern was not met in time. */
+function writeResult(response: WriteOutcome, call: Call): CommandResult {
+  const text = response.changed ? 'written' : 'nothing to change'
+  if (call.text('wait') === 'none') return { data: response, text: `${text}, without waiting for the disk` }
+  const note = unmetWriteConcernText(response)
+  return { data: response, text, note, yes: note === '' }
 }

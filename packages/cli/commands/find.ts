@@ -1,4 +1,4 @@
-/** Finds a text in all spaces. */
+/** Searches all spaces for a string. */
 import type { Command } from '../command.ts'
 
 export const findCommand: Command = {
@@ -8,13 +8,13 @@ export const findCommand: Command = {
   examples: ['skein find 4417'],
   async run(call) {
     const [text = ''] = call.args
-    const found = await call.client().call('find', { text })
-    const rows = [...found.entries, ...found.tasks].map(({ space, key, says = '' }) => [space, key, says])
+    const matches = await call.client().call('find', { text })
+    const rows = [...matches.entries, ...matches.tasks].map(({ space, key, says = '' }) => [space, key, says])
     const columns = ['space', 'key', 'in its value']
     return {
-      data: found,
+      data: matches,
       text: { columns, rows, none: 'nothing has this text' },
-      ...(!found.isWhole && { note: 'there may be more' }),
+      ...(!matches.isWhole && { note: 'there may be more' }),
       yes: rows.length > 0,
     }
   },

@@ -1,21 +1,21 @@
-/** The state of the node and its fleet: is it healthy, is it synced, and which peers lag? */
+/** Commands that report the state of the node and its fleet: health, sync status and lagging peers. */
 import { errorTable } from '../../../src/base/errors.ts'
 import { limits } from '../../../src/base/limits.ts'
 import { countText, oneLine, durationText } from '../../../src/base/readable.ts'
 import type { SpaceStatus } from '../../../src/node/api/space-handle.ts'
 import type { ArbiterStatus } from '../../../src/node/fleet/checked-arbiter.ts'
-import { livingOwner, type Owner } from '../../../src/node/storage/data-dir.ts'
+import { liveOwner, type Owner } from '../../../src/node/storage/data-dir.ts'
 import type { PeerView } from '../../../src/service/fleet-view.ts'
 import type { NodeView } from '../../../src/service/service.ts'
-import { pagesOf, workMs, type Client } from '../client.ts'
-import { UsageError, type Answer, type Cell, type Command, type Tone } from '../command.ts'
-import { dirOf, nodeNamed, reachable } from '../reach-node.ts'
+import { pagesOf, longRequestTimeoutMs, type Client } from '../client.ts'
+import { UsageError, type CommandResult, type Cell, type Command, type Tone } from '../command.ts'
+import { dirOf, explicitNodeOf, toDialableUrl } from '../reach-node.ts'
 import { agoText, sizeText } from '../screen.ts'
-import { auditProof, copyProof } from './audit.ts'
+import { verifyNodeAudit, verifyAuditFile } from './audit.ts'
 
-const inSpace = { name: 'SPACE', optional: true } as const
+const optionalSpace = { name: 'SPACE', optional: true } as const
 
-/** Since when it runs, who has started it, and when it will end. */
+/** Describes the node's process: when it started, what started it, and when it will exit. */
 function processLine({ pid, since, startedBy, starter = 'skein', stays }: Owner): string {
   const started = `${pid}, started ${agoText(Date.now() - Date.parse(since))}`
   if (startedBy === undefined) return `${started} by a person or a program, and stays until that stops it`
@@ -53,11 +53,11 @@ export const fleetCommands: readonly Command[] = [
     async run(call) {
       const [space = ''] = call.args
       const { entries } = await call.client().call('space', { space })
-      const what = `${oneLine(space)} with ${countText(entries, 'entry', 'entries')}`
-      const isSure = call.has('yes')
-      if (isSure) await call.client().call('deleteSpace', { space })
-      const text = isSure ? `deleted ${what}` : `--yes would delete ${what}, at every node`
-      return { data: { space, entries, deleted: isSure }, text, yes: isSure }
+      const description = `${oneLine(space)} with ${countText(entries, 'entry', 'entries')}`
+      const isConfirmed = call.has('yes')
+      if (isConfirmed) await call.client().call('deleteSpace', { space })
+      const text = isConfirmed ? `deleted ${description}` : `--yes would delete ${description}, at every node`
+      return { data: { space, entries, deleted: isConfirmed }, text, yes: isConfirmed }
     },
   },
   {
@@ -67,12 +67,12 @@ export const fleetCommands: readonly Command[] = [
     examples: ['skein status', 'skein status --json'],
     async run(call) {
       const client = call.client()
-      const { status, isFlowing } = await lookTwice(() => statusOf(client))
-      // A node of an earlier version has no such list.
+      const { status, isFlowing } = await sampleSyncStatus(() => statusOf(client))
+      // Older nodes do not have the `health` operation.
       const { says = '', troubles: [worst] = [] } = (await client.call('health').catch(() => undefined)) ?? {}
-      const owner = nodeNamed(call) === undefined ? livingOwner(dirOf(call)) : undefined
-      const own = owner && { ...owner, options: undefined, http: owner.http && reachable(owner.http) }
-      const { line, tone } = inWords(status, isFlowing)
+      const owner = explicitNodeOf(call) === undefined ? liveOwner(dirOf(call)) : undefined
+      const processInfo = owner && { ...owner, options: undefined, http: owner.http && toDialableUrl(owner.http) }
+      const { line, tone } = describeSyncStatus(status, isFlowing)
       const { screen } = call
       const rows = status.spaces.map(({ name, entries, logBytes, root }) => [
         '',
@@ -93,14 +93,14 @@ export const fleetCommands: readonly Command[] = [
         ...(status.arbiter === undefined ? [] : [['arbiter', arbiterLine(status.arbiter)]]),
         ...(status.bucket === undefined ? [] : [['bucket', bucketLine(status.bucket)]]),
         ['spaces', status.spaces.length === 0 ? 'none yet' : String(status.spaces.length)],
-      ].map(([name = '', what = '']) => `${name.padEnd(8)}${name === 'synced' ? screen.paint(tone, what) : what}`)
-      const spaces = rows.map(([, what = '']) => `        ${what}`)
-      const notes = status.spaces.flatMap((space) => crowdedLine(space) ?? [])
+      ].map(([name = '', value = '']) => `${name.padEnd(8)}${name === 'synced' ? screen.paint(tone, value) : value}`)
+      const spaces = rows.map(([, line = '']) => `        ${line}`)
+      const notes = status.spaces.flatMap((space) => originLimitWarning(space) ?? [])
       if (worst !== undefined) notes.push(`${worst.says}. ${worst.does}`)
       const damages = status.scrubbed?.damages ?? 0
       if (damages > 0) notes.unshift(`${countText(damages, 'damaged place')} on the disk: see the log`)
       return {
-        data: { ...status, process: own },
+        data: { ...status, process: processInfo },
         text: [...(says ? [`${says}.`] : []), ...facts, ...spaces].join('\n'),
         ...(notes.length > 0 && { note: notes.join('\n') }),
         yes: status.state === 'open' && tone !== 'bad',
@@ -147,11 +147,13 @@ export const fleetCommands: readonly Command[] = [
   {
     name: 'sync',
     says: 'compare with all other nodes now, and exchange what is missing',
-    args: [inSpace],
+    args: [optionalSpace],
     examples: ['skein sync', 'skein sync tasks'],
     async run(call) {
       call.screen.progress('comparing …')
-      const { sessions } = await call.client().call('sync', { space: call.args[0] }, { timeoutMs: workMs })
+      const { sessions } = await call
+        .client()
+        .call('sync', { space: call.args[0] }, { timeoutMs: longRequestTimeoutMs })
       const tones = { equal: 'good', synced: 'good', failed: 'bad' } as const
       const rows = sessions.map(({ space, peer, outcome, deltas, cells, sizeBytes }): Cell[] => [
         space,
@@ -174,7 +176,7 @@ export const fleetCommands: readonly Command[] = [
     name: 'verify',
     says: 'check that all nodes have the same content; with --audit, that the audit is complete',
     more: 'Compares a hash over all content. Undecided: the nodes were at different moments, which is normal while programs write; try again. Unreachable: the node is away or does not answer; if it will not return, use `peers forget`. Namesake: it has another space of that name (`space_apart`). Exits with 1 unless all are equal.',
-    args: [inSpace],
+    args: [optionalSpace],
     options: {
       audit: { help: 'Check that no line of the audit was changed, removed or added.' },
       file: { takes: 'FILE', help: 'With --audit: check an exported copy. This needs no node.' },
@@ -184,10 +186,10 @@ export const fleetCommands: readonly Command[] = [
       if (call.has('audit')) {
         if (call.args.length > 0) throw new UsageError('--audit checks the whole node, not one space')
         const file = call.text('file')
-        return file === undefined ? auditProof(call) : copyProof(file)
+        return file === undefined ? verifyNodeAudit(call) : verifyAuditFile(file)
       }
       call.screen.progress('verifying …')
-      const answer = await call.client().call('verify', { space: call.args[0] }, { timeoutMs: workMs })
+      const response = await call.client().call('verify', { space: call.args[0] }, { timeoutMs: longRequestTimeoutMs })
       const tones = {
         equal: 'good',
         different: 'bad',
@@ -195,7 +197,7 @@ export const fleetCommands: readonly Command[] = [
         unreachable: 'doubtful',
         namesake: 'bad',
       } as const
-      const rows = answer.spaces.flatMap(({ space, root, peers: others }): Cell[][] =>
+      const rows = response.spaces.flatMap(({ space, root, peers: others }): Cell[][] =>
         others.length === 0
           ? [[space, '', { text: 'no peers', tone: 'dim' }, root, '']]
           : others.map(({ node, verdict, root: theirs, keys }) => [
@@ -207,9 +209,9 @@ export const fleetCommands: readonly Command[] = [
             ]),
       )
       return {
-        data: answer,
+        data: response,
         text: { columns: ['space', 'peer', 'verdict', 'root', 'differing keys'], rows, none: 'no spaces yet' },
-        yes: answer.equal,
+        yes: response.equal,
       }
     },
   },
@@ -219,13 +221,13 @@ export async function spacesOf(client: Client): Promise<readonly SpaceStatus[]> 
   return (await Array.fromAsync(pagesOf(client, 'spaces', { limit: 1000 }))).flatMap(({ spaces }) => spaces)
 }
 
-/** Names the other nodes that run another version, as during an upgrade. */
+/** Formats this node's version, and names any live peers that run a different one, as during an upgrade. */
 function versionsLine({ version: own, peers: all }: Pick<NodeView, 'version' | 'peers'>): string {
-  const here = all.filter(({ state, version }) => state === 'alive' && version !== '' && version !== own)
-  const others = [...Map.groupBy(here, ({ version }) => version)]
-  const parts = others.map(([version, some]) => {
-    const names = some.slice(0, namedPeers).map(({ node, name }) => oneLine(name ?? node))
-    return `${version} on ${names.join(', ')}${some.length > namedPeers ? ` and ${some.length - namedPeers} more` : ''}`
+  const differing = all.filter(({ state, version }) => state === 'alive' && version !== '' && version !== own)
+  const others = [...Map.groupBy(differing, ({ version }) => version)]
+  const parts = others.map(([version, group]) => {
+    const names = group.slice(0, maxNamedPeers).map(({ node, name }) => oneLine(name ?? node))
+    return `${version} on ${names.join(', ')}${group.length > maxNamedPeers ? ` and ${group.length - maxNamedPeers} more` : ''}`
   })
   return parts.length === 0 ? own : `${own}; other nodes differ: ${parts.join('; ')}`
 }
@@ -243,12 +245,12 @@ function statusOf(client: Client): Promise<NodeView> {
   return client.call('status')
 }
 
-async function peers(client: Client): Promise<Answer> {
-  const answer = await client.call('peers')
-  const lines = unreachedLines(answer)
+async function peers(client: Client): Promise<CommandResult> {
+  const response = await client.call('peers')
+  const lines = unreachedLines(response)
   return {
-    data: answer.peers,
-    text: { columns: peerColumns, rows: answer.peers.map(peerRow), none: 'no other nodes are known' },
+    data: response.peers,
+    text: { columns: peerColumns, rows: response.peers.map(peerRow), none: 'no other nodes are known' },
     ...(lines.length > 0 && { note: lines.join('\n') }),
   }
 }
@@ -268,7 +270,7 @@ const peerColumns: readonly string[] = [
   'queue',
   'roster',
   'stuck on',
-  // The last column, since an address may fill a line and tables are cut at the width of the terminal.
+  // Last, because an address can be long and tables are truncated to the terminal width.
   'address',
 ]
 
@@ -287,10 +289,10 @@ function peerRow(peer: PeerView): Cell[] {
     name,
     oneLine(version),
     { text: state, tone: stateTones[state] },
-    // The node keeps nothing about a forgotten peer but the reports of others.
+    // For a forgotten peer, the node has only what other nodes report about it.
     heardMs === undefined ? (state === 'unknown' ? 'never' : '') : agoText(heardMs),
-    distance(peer, 'there'),
-    distance(peer, 'here'),
+    lagText(peer, 'there'),
+    lagText(peer, 'here'),
     queueBytes === 0 ? '' : sizeText(queueBytes),
     onRoster ? 'yes' : '',
     stuck,
@@ -298,76 +300,82 @@ function peerRow(peer: PeerView): Cell[] {
   ]
 }
 
-/** The number of changes that one of the two lacks. Empty if none are known. */
-function distance({ lacks }: PeerView, who: 'here' | 'there'): string {
-  return lacks[who] === 0 ? '' : countText(lacks[who], 'change')
+/** Formats the number of changes missing on one side. Returns an empty string if none are known to be missing. */
+function lagText({ lacks }: PeerView, side: 'here' | 'there'): string {
+  return lacks[side] === 0 ? '' : countText(lacks[side], 'change')
 }
 
-/** A warning once a space has half of the origins that it can have, long before it refuses new ones. */
-export function crowdedLine({ name, origins }: Pick<SpaceStatus, 'name' | 'origins'>): string | undefined {
+/** Returns a warning once a space has reached half of its origin limit, long before it rejects new origins. */
+export function originLimitWarning({ name, origins }: Pick<SpaceStatus, 'name' | 'origins'>): string | undefined {
   if (origins < limits.spaceOrigins / 2) return undefined
   return `${oneLine(name)} has ${origins} origins of at most ${limits.spaceOrigins}. ${errorTable.too_many_origins.action}`
 }
 
-const isReached = ({ state }: PeerView): boolean => state === 'alive' || state === 'suspect'
+const isReachable = ({ state }: PeerView): boolean => state === 'alive' || state === 'suspect'
 
-/** The most lagging peers that one sentence names. */
-const namedPeers = 3
+/** Maximum number of peers named in one sentence. */
+const maxNamedPeers = 3
 
-/** Longer than a change takes to arrive in a fleet that keeps up. A guess. */
-const lookAgainMs = 300
+/** Exceeds the propagation time of a change in a healthy fleet. Untuned. */
+const recheckDelayMs = 300
 
 /**
- * While others write, some changes are always in flight, even to a node that keeps up. So if changes are missing, this looks a
- * second time. `isFlowing` means that the changes missing at first have arrived, and only newer ones are missing.
+ * Reads the node's status, and reads it again after a delay if changes are missing: under write load some changes are
+ * always in flight, even to a node that keeps up. `isFlowing` means that the changes missing at first have arrived, and
+ * only newer ones are missing.
  */
-export async function lookTwice(look: () => Promise<NodeView>): Promise<{ status: NodeView; isFlowing: boolean }> {
-  const first = await look()
+export async function sampleSyncStatus(
+  fetchStatus: () => Promise<NodeView>,
+): Promise<{ status: NodeView; isFlowing: boolean }> {
+  const first = await fetchStatus()
   if (first.fleet.gaps === 0 && first.fleet.joining !== true) return { status: first, isFlowing: false }
-  await new Promise((resolve) => setTimeout(resolve, lookAgainMs))
-  const status = await look()
-  return { status, isFlowing: status.fleet.lagMs < lookAgainMs }
+  await new Promise((resolve) => setTimeout(resolve, recheckDelayMs))
+  const status = await fetchStatus()
+  return { status, isFlowing: status.fleet.lagMs < recheckDelayMs }
 }
 
-/** Answers in one sentence whether the node is synced. */
-export function inWords(status: NodeView, isFlowing: boolean = false): { readonly line: string; readonly tone: Tone } {
+/** Summarizes in one sentence whether the node is in sync. */
+export function describeSyncStatus(
+  status: NodeView,
+  isFlowing: boolean = false,
+): { readonly line: string; readonly tone: Tone } {
   const { state, peers: all, fleet } = status
   if (state !== 'open') return { line: `the node accepts no writes: ${state}`, tone: 'bad' }
   if (fleet.gaps > 0 && !isFlowing) {
     const since = fleet.lagMs === 0 ? '' : `, the oldest for ${durationText(fleet.lagMs)}`
-    const what = `${countText(fleet.gaps, 'change')} of other nodes missing here${since}`
-    return { line: `no: ${what}`, tone: 'bad' }
+    const description = `${countText(fleet.gaps, 'change')} of other nodes missing here${since}`
+    return { line: `no: ${description}`, tone: 'bad' }
   }
-  const here = all.filter(isReached)
-  if (here.length === 0) return aloneInWords(status)
+  const reachable = all.filter(isReachable)
+  if (reachable.length === 0) return describeIsolated(status)
   if (fleet.joining === true)
     return { line: 'no: this node does not have everything yet that the others had when it came', tone: 'bad' }
-  const apart = here.flatMap(({ node, apart }) => apart.map((name) => `${oneLine(name)} at ${node}`))
+  const apart = reachable.flatMap(({ node, apart }) => apart.map((name) => `${oneLine(name)} at ${node}`))
   if (apart.length > 0)
     return { line: `no: these nodes have another space of the same name: ${apart.join(', ')}`, tone: 'bad' }
-  const unheld = here.find((peer) => peer.unheld > 0)
+  const unheld = reachable.find((peer) => peer.unheld > 0)
   if (unheld !== undefined) {
-    const what = countText(unheld.unheld, 'space')
-    return { line: `no: ${what} of ${unheld.node} did not fit here; see the log`, tone: 'bad' }
+    const spaceCount = countText(unheld.unheld, 'space')
+    return { line: `no: ${spaceCount} of ${unheld.node} did not fit here; see the log`, tone: 'bad' }
   }
-  const behind = all.filter((peer) => (isReached(peer) || peer.onRoster) && distance(peer, 'there') !== '')
+  const behind = all.filter((peer) => (isReachable(peer) || peer.onRoster) && lagText(peer, 'there') !== '')
   if (behind.length > 0) {
     const names = behind
-      .slice(0, namedPeers)
-      .map((peer) => `${peer.node} (${isReached(peer) ? '' : 'away, '}${distance(peer, 'there')})`)
-    const more = behind.length > namedPeers ? ` and ${behind.length - namedPeers} more` : ''
+      .slice(0, maxNamedPeers)
+      .map((peer) => `${peer.node} (${isReachable(peer) ? '' : 'away, '}${lagText(peer, 'there')})`)
+    const more = behind.length > maxNamedPeers ? ` and ${behind.length - maxNamedPeers} more` : ''
     return { line: `this node has everything; not confirmed yet by ${names.join(', ')}${more}`, tone: 'doubtful' }
   }
-  return { line: `yes, with ${countText(here.length, 'other node')}`, tone: 'good' }
+  return { line: `yes, with ${countText(reachable.length, 'other node')}`, tone: 'good' }
 }
 
-/** A node that reaches no peer cannot know what the others have. It is synced only if it expects no peers. */
-function aloneInWords({ peers: all, join, addresses }: NodeView): ReturnType<typeof inWords> {
+/** A node that reaches no peer cannot know what it is missing. It is in sync only if it expects no peers. */
+function describeIsolated({ peers: all, join, addresses }: NodeView): ReturnType<typeof describeSyncStatus> {
   const expected = all.filter(({ onRoster }) => onRoster)
   if (expected.length > 0)
     return { line: `no: none of ${countText(expected.length, 'other node')} can be reached`, tone: 'bad' }
-  const asked = join.filter((address) => !addresses.includes(address))
-  if (asked.length > 0) return { line: `no: no other node was reached yet through ${asked.join(', ')}`, tone: 'bad' }
+  const seeds = join.filter((address) => !addresses.includes(address))
+  if (seeds.length > 0) return { line: `no: no other node was reached yet through ${seeds.join(', ')}`, tone: 'bad' }
   return { line: `no other node is ${all.length === 0 ? 'known' : 'expected'}`, tone: 'dim' }
 }
 

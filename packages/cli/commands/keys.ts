@@ -1,16 +1,19 @@
-/** The key that a fleet shares. It is a file that every node needs, read when the node starts. */
+/** Commands that manage the shared fleet key. Every node reads the key file at startup. */
 import { open, readFile } from 'node:fs/promises'
 import { SkeinError } from '../../../src/base/errors.ts'
 import { keysIn } from '../config.ts'
 import { fleetKeyName, newFleetKey, parseFleetKey } from '../../../src/node/security/fleet-key.ts'
 import { replaceSecretFile } from '../../../src/node/security/secret-file.ts'
-import { UsageError, type Answer, type Call, type Command } from '../command.ts'
+import { UsageError, type CommandResult, type Call, type Command } from '../command.ts'
 import { programName } from '../program.ts'
 
 const keyFile = { name: 'FILE' } as const
 const steps = ['stage', 'use', 'finish'] as const
-/** Marks the old key once the new one is in use. Without the mark, repeating the step would switch back. */
-const leaving = '# until --step finish'
+/**
+ * Marks the old key once the new one is in use. Without the marker, repeating the step would switch back to the old
+ * key.
+ */
+const retiringMarker = '# until --step finish'
 
 export const keyCommands: readonly Command[] = [
   {
@@ -59,17 +62,17 @@ export const keyCommands: readonly Command[] = [
   },
 ]
 
-async function rotate(call: Call): Promise<Answer> {
+async function rotate(call: Call): Promise<CommandResult> {
   const [file = ''] = call.args
   const step = call.text('step')
   const before = await read(file)
-  const isUsed = before.split(/\r?\n/).includes(leaving)
+  const isUsed = before.split(/\r?\n/).includes(retiringMarker)
   const [inUse, ...others] = keysIn(before)
   if (inUse === undefined) throw new UsageError(`${file} has no key; \`${programName} key new\` creates one`)
-  const of = (keys: readonly string[]): string[] => keys.map((key) => fleetKeyName(parseFleetKey(key)))
-  const put = (lines: readonly string[], text: string): Answer => {
+  const namesOf = (keys: readonly string[]): string[] => keys.map((key) => fleetKeyName(parseFleetKey(key)))
+  const save = (lines: readonly string[], text: string): CommandResult => {
     replaceSecretFile(file, `${lines.join('\n')}\n`, file)
-    const accepted = of(lines.filter((line) => line !== leaving))
+    const accepted = namesOf(lines.filter((line) => line !== retiringMarker))
     return { data: { file, inUse: accepted[0], accepted }, text }
   }
   switch (step) {
@@ -77,8 +80,8 @@ async function rotate(call: Call): Promise<Answer> {
       if (others.length > 0)
         throw new UsageError(`${file} already has ${others.length + 1} keys: continue with --step use or --step finish`)
       const fresh = newFleetKey()
-      const [name = ''] = of([fresh])
-      return put(
+      const [name = ''] = namesOf([fresh])
+      return save(
         [inUse, fresh],
         `key ${name} is accepted. Copy ${file} to all nodes, restart each node, then run --step use`,
       )
@@ -87,18 +90,18 @@ async function rotate(call: Call): Promise<Answer> {
       const [fresh] = others
       if (fresh === undefined) throw new UsageError(`${file} has only one key: begin with --step stage`)
       if (isUsed) throw new UsageError(`the new key in ${file} is already in use: continue with --step finish`)
-      const [name = ''] = of([fresh])
-      return put(
-        [fresh, leaving, inUse],
+      const [name = ''] = namesOf([fresh])
+      return save(
+        [fresh, retiringMarker, inUse],
         `key ${name} is in use. Copy ${file} to all nodes, restart each node, then run --step finish`,
       )
     }
     case 'finish':
       if (others.length === 0) throw new UsageError(`${file} has only one key: there is no old key to remove`)
       if (!isUsed) throw new UsageError(`the new key in ${file} is not in use yet: continue with --step use`)
-      return put(
+      return save(
         [inUse],
-        `only key ${of([inUse])[0] ?? ''} is accepted now. Copy ${file} to all nodes and restart each node`,
+        `only key ${namesOf([inUse])[0] ?? ''} is accepted now. Copy ${file} to all nodes and restart each node`,
       )
     default:
       throw new UsageError(`--step is one of ${steps.join(', ')}`)

@@ -1,6 +1,6 @@
 /**
- * Exports and imports entries as JSON lines: to inspect them, to move them elsewhere, or as initial data. Lines hold values without
- * history: they omit authors, concurrent writes, expiry and spent amounts. `backup` keeps everything.
+ * Exports and imports entries as JSON Lines, for inspection, migration or seeding. Lines hold values without history:
+ * they omit authors, concurrent writes, expiry and spent amounts. `backup` preserves everything.
  */
 import { countText } from '../../../src/base/readable.ts'
 import { createReadStream, createWriteStream } from 'node:fs'
@@ -9,11 +9,25 @@ import { once } from 'node:events'
 import { addAbortSignal } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { SkeinError } from '../../../src/base/errors.ts'
-import { importCount, lineText, stepsOf, type AreThere, type ImportStep } from '../../../src/crdt/handles/lines.ts'
-import { answerMs, type Client } from '../client.ts'
+import {
+  importCount,
+  lineText,
+  planImport,
+  type ExistenceCheck,
+  type ImportStep,
+} from '../../../src/crdt/handles/lines.ts'
+import { responseTimeoutMs, type Client } from '../client.ts'
 import { readLines } from '../read-lines.ts'
-import { OutOfReach, Refused, UsageError, sayable, type Answer, type Call, type Command } from '../command.ts'
-import { listed } from './entries.ts'
+import {
+  UnreachableError,
+  CommandRejectedError,
+  UsageError,
+  toErrorReport,
+  type CommandResult,
+  type Call,
+  type Command,
+} from '../command.ts'
+import { listEntriesPaged } from './entries.ts'
 import { spacesOf } from './fleet.ts'
 
 export const lineCommands: readonly Command[] = [
@@ -30,15 +44,15 @@ export const lineCommands: readonly Command[] = [
     async run(call) {
       const file = fileOf(call)
       const client = call.client()
-      const asked = call.texts('space')
-      const spaces = asked.length > 0 ? asked : (await spacesOf(client)).map(({ name }) => name)
-      // With a file, stop in order and report that it is incomplete. With standard output only the exit code can tell, so let
-      // the signal end the process.
+      const requested = call.texts('space')
+      const spaces = requested.length > 0 ? requested : (await spacesOf(client)).map(({ name }) => name)
+      // When writing to a file, stop cleanly and report that it is incomplete. On standard output only the exit code
+      // can report that, so let the signal terminate the process.
       const stop = file === undefined ? undefined : call.stop
       let count = 0
       const lines = async function* (): AsyncGenerator<string, void, void> {
         for (const space of spaces) {
-          for await (const entry of listed(client, space, { prefix: call.text('prefix') })) {
+          for await (const entry of listEntriesPaged(client, space, { prefix: call.text('prefix') })) {
             if (stop?.aborted === true) return
             const line = lineText({ space, ...entry })
             yield `${file === undefined ? call.screen.shown(line) : line}\n`
@@ -51,14 +65,14 @@ export const lineCommands: readonly Command[] = [
         return undefined
       }
       const out = createWriteStream(file, { flags: 'wx', mode: 0o600 })
-      await openedFor(out, file)
+      await awaitOpen(out, file)
       try {
         await pipeline(lines, out)
       } catch (error) {
         // Delete the file, since nothing in it shows that it is incomplete.
         await rm(file, { force: true })
-        const isOfFile = sayable(error) === undefined
-        throw isOfFile ? new SkeinError('file_failed', `${file} cannot be written`, {}, error) : error
+        const isFileError = toErrorReport(error) === undefined
+        throw isFileError ? new SkeinError('file_failed', `${file} cannot be written`, {}, error) : error
       }
       return {
         data: { entries: count, file },
@@ -82,29 +96,29 @@ export const lineCommands: readonly Command[] = [
   },
 ]
 
-/** Undefined for standard input or output: without a file name, or with `-`. */
+/** Returns the file argument, or undefined for standard input or output (no argument, or `-`). */
 function fileOf({ args: [file] }: Call): string | undefined {
   return file === '-' ? undefined : file
 }
 
-async function importLines(call: Call): Promise<Answer> {
+async function importLines(call: Call): Promise<CommandResult> {
   const file = fileOf(call)
   const into = call.text('space')
   const [skip, replace] = [call.has('skip'), call.has('replace')]
   if (skip && replace) throw new UsageError('--skip and --replace exclude each other')
   const client = call.client()
   const sizeBytes = file === undefined ? undefined : await sizeOf(file)
-  // Abort the input too: a next line may never come.
+  // Abort the input too, since the next line may never arrive.
   const input = addAbortSignal(call.stop, file === undefined ? process.stdin : createReadStream(file))
   const count = importCount()
-  let read = 0
-  /** All lines up to this number are certainly written. */
+  let bytesRead = 0
+  /** All lines up to this number are known to be written. */
   let written = 0
   const texts = async function* (): AsyncGenerator<string, void, void> {
     try {
       for await (const text of readLines(input)) {
         if (call.stop.aborted) return
-        read += Buffer.byteLength(text) + 1
+        bytesRead += Buffer.byteLength(text) + 1
         yield text
       }
     } catch (error) {
@@ -114,26 +128,30 @@ async function importLines(call: Call): Promise<Answer> {
   }
   try {
     const options = { ...(into !== undefined && { into }), replace }
-    const areThere: AreThere = (space, keys) => existing(client, space, keys)
-    for await (const steps of stepsOf(texts(), options, areThere, count)) {
+    const areThere: ExistenceCheck = (space, keys) => checkExisting(client, space, keys)
+    for await (const steps of planImport(texts(), options, areThere, count)) {
       await writeAll(client, steps)
-      // The last line may continue in the next change.
+      // The last line may continue in the next batch.
       written = count.lines - 1
-      const share = sizeBytes === undefined || sizeBytes === 0 ? '' : `, ${Math.round((100 * read) / sizeBytes)} %`
+      const share = sizeBytes === undefined || sizeBytes === 0 ? '' : `, ${Math.round((100 * bytesRead) / sizeBytes)} %`
       call.screen.progress(`${count.entries} entries${share}`)
     }
   } catch (error) {
-    const said = sayable(error)
-    if (said === undefined) throw error
-    // Tell the user how to continue with the remaining lines.
+    const report = toErrorReport(error)
+    if (report === undefined) throw error
+    // Explain how to resume with the remaining lines.
     const rest =
       error instanceof SkeinError && error.code !== 'file_failed'
         ? 'Each line is {"space", "key", "type", "value"}. The lines before it are written. Correct it, then import the rest.'
-        : `${said.hint}${written > 0 ? `\n${partly(written, count.lines)}` : ''}`
-    throw new (error instanceof OutOfReach ? OutOfReach : Refused)(said.code, said.message, rest)
+        : `${report.hint}${written > 0 ? `\n${partialImportHint(written, count.lines)}` : ''}`
+    throw new (error instanceof UnreachableError ? UnreachableError : CommandRejectedError)(
+      report.code,
+      report.message,
+      rest,
+    )
   }
   const { entries, skipped, leftOut } = count
-  const left = Object.entries(leftOut).map(([type, many]) => `${countText(many, 'entry', 'entries')} of type ${type}`)
+  const left = Object.entries(leftOut).map(([type, total]) => `${countText(total, 'entry', 'entries')} of type ${type}`)
   const notes = [
     ...(left.length > 0 ? [`not imported: ${left.join(', ')}`] : []),
     ...(skipped > 0 && !skip
@@ -149,55 +167,55 @@ async function importLines(call: Call): Promise<Answer> {
   }
 }
 
-function partly(written: number, lines: number): string {
+function partialImportHint(written: number, lines: number): string {
   return `Lines 1 to ${written} are written, and perhaps others up to line ${lines}. Import them all again with --skip. If line ${written + 1} or ${lines} is a long entry, check that it is complete.`
 }
 
-/** The number of concurrent requests. A guess. */
-const askedAtOnce = 16
+/** Maximum number of concurrent existence checks. Untuned. */
+const maxConcurrentRequests = 16
 
-async function existing(client: Client, space: string, keys: readonly string[]): Promise<readonly boolean[]> {
-  const there: boolean[] = []
-  for (let at = 0; at < keys.length; at += askedAtOnce) {
-    const some = keys.slice(at, at + askedAtOnce)
-    there.push(...(await Promise.all(some.map((key) => exists(client, space, key)))))
+async function checkExisting(client: Client, space: string, keys: readonly string[]): Promise<readonly boolean[]> {
+  const results: boolean[] = []
+  for (let offset = 0; offset < keys.length; offset += maxConcurrentRequests) {
+    const batch = keys.slice(offset, offset + maxConcurrentRequests)
+    results.push(...(await Promise.all(batch.map((key) => exists(client, space, key)))))
   }
-  return there
+  return results
 }
 
 async function exists(client: Client, space: string, key: string): Promise<boolean> {
   try {
     const path = `/v1/spaces/${encodeURIComponent(space)}/entries/${encodeURIComponent(key)}`
-    const response = await client.open('GET', path, { timeoutMs: answerMs })
+    const response = await client.open('GET', path, { timeoutMs: responseTimeoutMs })
     // The status is enough, so skip the body.
     response.destroy()
     return true
   } catch (error) {
-    if (error instanceof Refused && error.code === 'not_found') return false
-    if (error instanceof Refused && error.code === 'answer_too_large') return true
+    if (error instanceof CommandRejectedError && error.code === 'not_found') return false
+    if (error instanceof CommandRejectedError && error.code === 'answer_too_large') return true
     throw error
   }
 }
 
 /** A transaction covers one space, so group the operations by space. */
 async function writeAll(client: Client, steps: readonly ImportStep[]): Promise<void> {
-  for (const [space, all] of Map.groupBy(steps, (step) => step.space)) {
-    const operations = all.map(({ key, type, operation }) =>
+  for (const [space, spaceSteps] of Map.groupBy(steps, (step) => step.space)) {
+    const operations = spaceSteps.map(({ key, type, operation }) =>
       operation.op === 'delete' ? { key, ...operation } : { key, type, ...operation },
     )
     await client.call('transact', { space, operations })
   }
 }
 
-async function openedFor(stream: NodeJS.WritableStream, file: string): Promise<void> {
+async function awaitOpen(stream: NodeJS.WritableStream, file: string): Promise<void> {
   try {
     await once(stream, 'open')
   } catch (error) {
-    throw unwritable(error, file)
+    throw unwritableFileError(error, file)
   }
 }
 
-export function unwritable(error: unknown, file: string): UsageError {
+export function unwritableFileError(error: unknown, file: string): UsageError {
   const { code } = error as NodeJS.ErrnoException
   return new UsageError(
     code === 'EEXIST' ? `${file} exists already; nothing is overwritten` : `${file} cannot be written: ${code ?? ''}`,

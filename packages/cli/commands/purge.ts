@@ -1,33 +1,35 @@
 /** Purges a value from all nodes. */
-import type { AnswerOf, ArgumentsOf } from '../../../src/service/calls.ts'
-import { workMs, type Client } from '../client.ts'
-import { Refused, sayable, type Command } from '../command.ts'
-import { timeOf } from './entries.ts'
+import type { ResponseOf, ArgumentsOf } from '../../../src/service/calls.ts'
+import { longRequestTimeoutMs, type Client } from '../client.ts'
+import { CommandRejectedError, toErrorReport, type Command } from '../command.ts'
+import { parseDurationArgument } from './entries.ts'
 
-type Report = AnswerOf<'purged'>
+type Report = ResponseOf<'purged'>
 type Entry = ArgumentsOf<'purged'>
 
-const lookMs = 500
+const pollIntervalMs = 500
 
-/** Does the entry exist, or did it recently? Assume so if the user may purge but not read. */
-async function mayBe(client: Client, entry: Entry): Promise<boolean> {
+/** Reports whether the entry exists or has history. Assumes that it does if the user may purge but not read. */
+async function mayExist(client: Client, entry: Entry): Promise<boolean> {
   try {
     const { items } = await client.call('history', { ...entry, limit: 1 })
     if (items.length === 0) await client.call('get', entry)
     return true
   } catch (error) {
-    return !(error instanceof Refused && error.code === 'not_found')
+    return !(error instanceof CommandRejectedError && error.code === 'not_found')
   }
 }
 
-/** Members that have not purged the value yet and cannot be reached. Empty if the user may not list peers. */
-async function awayOf(client: Client, { done, waiting }: Report): Promise<string[]> {
+/**
+ * Returns the roster members that have not purged the value and are unreachable. Empty if the user may not list peers.
+ */
+async function unreachableMembers(client: Client, { done, waiting }: Report): Promise<string[]> {
   try {
     const { peers } = await client.call('peers')
-    const silent = peers.filter(({ node, onRoster }) => onRoster === true && ![...done, ...waiting].includes(node))
-    return silent.map(({ node }) => node)
+    const unreachable = peers.filter(({ node, onRoster }) => onRoster === true && ![...done, ...waiting].includes(node))
+    return unreachable.map(({ node }) => node)
   } catch (error) {
-    if (sayable(error) === undefined) throw error
+    if (toErrorReport(error) === undefined) throw error
     return []
   }
 }
@@ -47,24 +49,25 @@ export const purgeCommand: Command = {
     const [space = '', key = ''] = call.args
     const entry = { space, key }
     const client = call.client()
-    const timeoutMs = timeOf(call.text('timeout') ?? '60s', 's')
+    const timeoutMs = parseDurationArgument(call.text('timeout') ?? '60s', 's')
     let report: Report
     let note = ''
     if (call.has('status')) report = await client.call('purged', entry)
     else {
       // Purge it anyway: other nodes may have the entry.
-      if (!(await mayBe(client, entry))) note = `this node has no entry ${key} and no history of it: is the key right?`
+      if (!(await mayExist(client, entry)))
+        note = `this node has no entry ${key} and no history of it: is the key right?`
       const request = { ...entry, timeoutMs: 0, reason: call.text('reason') }
-      report = await client.call('purge', request, { timeoutMs: workMs })
+      report = await client.call('purge', request, { timeoutMs: longRequestTimeoutMs })
       const untilMs = performance.now() + timeoutMs
       while (report.waiting.length > 0 && performance.now() < untilMs && !call.stop.aborted) {
         call.screen.progress(`waiting for ${report.waiting.join(', ')}`)
-        await new Promise((resolve) => setTimeout(resolve, lookMs))
+        await new Promise((resolve) => setTimeout(resolve, pollIntervalMs))
         try {
           report = await client.call('purged', entry)
         } catch (error) {
-          // The purge here has succeeded, even if the node cannot report on the others now.
-          if (sayable(error) === undefined) throw error
+          // The local purge succeeded, even if the node cannot report on its peers right now.
+          if (toErrorReport(error) === undefined) throw error
         }
       }
     }
@@ -72,8 +75,8 @@ export const purgeCommand: Command = {
     const text = `purged at ${done.join(', ') || 'no node'}`
     const late =
       waiting.length === 0 ? '' : `not yet at ${waiting.join(', ')}: these nodes will do it without another command`
-    const away = await awayOf(client, report)
-    const absent = away.length === 0 ? '' : `away, and purged only when they return: ${away.join(', ')}`
+    const unreachable = await unreachableMembers(client, report)
+    const absent = unreachable.length === 0 ? '' : `away, and purged only when they return: ${unreachable.join(', ')}`
     return { data: report, text, note: [note, late, absent].filter(Boolean).join('\n'), yes: late === '' }
   },
 }

@@ -1,8 +1,8 @@
-/** The rules of a space, which define what raises a conflict. */
+/** Shows and declares the rules of a space, which define what raises a conflict. */
 import { countText } from '../../../src/base/readable.ts'
 import type { ArgumentsOf } from '../../../src/service/calls.ts'
 import { ifFound } from '../client.ts'
-import { UsageError, wholeNumber, type Command } from '../command.ts'
+import { UsageError, parseIntegerArgument, type Command } from '../command.ts'
 import { inputText } from '../files.ts'
 
 export const rulesCommand: Command = {
@@ -14,19 +14,19 @@ export const rulesCommand: Command = {
   examples: ['skein spaces rules orders', 'skein spaces rules orders rules.json --version 2'],
   async run(call) {
     const [space = '', file] = call.args
-    const rulesNow = async () => (await call.client().call('space', { space })).rules
+    const fetchRules = async () => (await call.client().call('space', { space })).rules
     if (file !== undefined) {
-      const { version, ...rest } = declared(await inputText(file), file)
-      const given = call.text('version')
-      const asked = given === undefined ? version : wholeNumber(given, '--version')
-      const before = asked === undefined ? await ifFound(rulesNow()) : undefined
-      const answer = await call
+      const { version, ...rest } = parseDeclaration(await inputText(file), file)
+      const versionOption = call.text('version')
+      const requestedVersion = versionOption === undefined ? version : parseIntegerArgument(versionOption, '--version')
+      const before = requestedVersion === undefined ? await ifFound(fetchRules()) : undefined
+      const response = await call
         .client()
-        .call('declare', { ...rest, space, version: asked ?? (before?.version ?? 0) + 1 })
-      const text = `${countText(answer.rules.rules.length, 'rule')} of version ${answer.rules.version} in ${space}`
-      return { data: answer.rules, text }
+        .call('declare', { ...rest, space, version: requestedVersion ?? (before?.version ?? 0) + 1 })
+      const text = `${countText(response.rules.rules.length, 'rule')} of version ${response.rules.version} in ${space}`
+      return { data: response.rules, text }
     }
-    const rules = await rulesNow()
+    const rules = await fetchRules()
     const rows = rules.rules.map(({ rule, name, prefix, severity, safe, decides, ...settings }) => [
       name ?? rule,
       rule,
@@ -46,10 +46,10 @@ export const rulesCommand: Command = {
   },
 }
 
-/** The declarations of a file. The node checks them. */
-type Declared = Omit<ArgumentsOf<'declare'>, 'space'>
+/** The contents of a rules file. The node validates them. */
+type RuleDeclaration = Omit<ArgumentsOf<'declare'>, 'space'>
 
-function declared(text: string, file: string): Declared {
+function parseDeclaration(text: string, file: string): RuleDeclaration {
   let value: unknown
   try {
     value = JSON.parse(text)
@@ -58,8 +58,9 @@ function declared(text: string, file: string): Declared {
   }
   if (Array.isArray(value)) return { rules: value }
   if (typeof value === 'object' && value !== null && 'rules' in value) {
-    // Accept the output of --json. It also lists rules that this version cannot run, and must not declare.
-    const { notEvaluated: _others, ...rest } = value as Declared & { readonly notEvaluated?: unknown }
+    // Accept the output of --json, but omit its `notEvaluated` list of the rules that this version cannot run, which is
+    // not part of a declaration.
+    const { notEvaluated: _others, ...rest } = value as RuleDeclaration & { readonly notEvaluated?: unknown }
     return rest
   }
   throw new UsageError(`${file} holds neither an array of rules nor {"version", "rules", ...}`)

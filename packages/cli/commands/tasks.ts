@@ -1,22 +1,22 @@
-/** Tasks, for operators and for agents that work from a shell. */
+/** Task commands, for operators and for agents that work from a shell. */
 import type { TaskView } from '../../../src/tasks/view.ts'
-import { attemptRow, taskPage, taskRow, type KnownTask } from '../../../src/service/words/tasks.ts'
+import { attemptRow, taskPage, taskRow, type PartialTask } from '../../../src/service/words/tasks.ts'
 import { countText, oneLine, valueText } from '../../../src/base/readable.ts'
-import { answerMs, type Client } from '../client.ts'
-import { Refused, UsageError, numberOf, reasonOption, parseValue } from '../command.ts'
-import type { Answer, Call, Command } from '../command.ts'
-import { factLines, told } from '../told.ts'
-import { timeOf } from './entries.ts'
+import { responseTimeoutMs, type Client } from '../client.ts'
+import { CommandRejectedError, UsageError, integerOption, reasonOption, parseValue } from '../command.ts'
+import type { CommandResult, Call, Command } from '../command.ts'
+import { factLines, renderResultPage } from '../told.ts'
+import { parseDurationArgument } from './entries.ts'
 
 const space = { name: 'SPACE' } as const
 const id = { name: 'ID' } as const
 const attempt = { name: 'ATTEMPT' } as const
 
-/** Reconcilers add these by the thousand. */
-const lookNames = /^[^/]*:(?:look|sweep|logs)\//
+/** Housekeeping tasks that reconcilers add by the thousand; hidden by default. */
+const housekeepingTaskIds = /^[^/]*:(?:look|sweep|logs)\//
 
-/** Of one request. */
-const longestWaitMs = 20_000
+/** Maximum wait of a single long-poll request. */
+const maxWaitMs = 20_000
 
 export const taskCommands: readonly Command[] = [
   {
@@ -34,21 +34,26 @@ export const taskCommands: readonly Command[] = [
     async run(call) {
       const [inSpace = '', name] = call.args
       const [state, kind, by] = ['state', 'kind', 'by'].map((option) => call.text(option))
-      const query = { space: inSpace, name, state, kind, by, limit: numberOf(call, 'limit') }
-      const answer = await call.client().call('listTasks', query)
+      const query = { space: inSpace, name, state, kind, by, limit: integerOption(call, 'limit') }
+      const response = await call.client().call('listTasks', query)
       const notes = [
-        ...(answer.breakers ?? []).map(({ name: of, agent: by, state: is, leftMs = 0 }) => {
-          const until = is === 'open' ? `gets no ${of} for ${Math.ceil(leftMs / 1_000)} s` : `is tried again with ${of}`
+        ...(response.breakers ?? []).map(({ name: taskName, agent: by, state: breakerState, leftMs = 0 }) => {
+          const until =
+            breakerState === 'open'
+              ? `gets no ${taskName} for ${Math.ceil(leftMs / 1_000)} s`
+              : `is tried again with ${taskName}`
           return oneLine(`${by} ${until}: its last ones failed`)
         }),
-        ...(answer.cursor === undefined ? [] : ['there are more: --limit']),
+        ...(response.cursor === undefined ? [] : ['there are more: --limit']),
       ]
-      const isAll = call.has('all') || name !== undefined || state !== undefined
-      const shown = answer.tasks.filter((task) => isAll || task.state === 'asking' || !lookNames.test(task.id))
-      const hidden = answer.tasks.length - shown.length
+      const showAll = call.has('all') || name !== undefined || state !== undefined
+      const visible = response.tasks.filter(
+        (task) => showAll || task.state === 'asking' || !housekeepingTaskIds.test(task.id),
+      )
+      const hidden = response.tasks.length - visible.length
       if (hidden > 0) notes.push(`${countText(hidden, 'look')} at things outside: --all`)
-      const page = { title: [], lists: [{ rows: shown.map((task) => taskRow(inSpace, task)) }] }
-      return { ...told(call, answer, page), note: notes.join('\n') }
+      const page = { title: [], lists: [{ rows: visible.map((task) => taskRow(inSpace, task)) }] }
+      return { ...renderResultPage(call, response, page), note: notes.join('\n') }
     },
   },
   {
@@ -60,10 +65,13 @@ export const taskCommands: readonly Command[] = [
     async run(call) {
       const [inSpace = '', task = ''] = call.args
       const client = call.client()
-      const known = await client.call('task', { space: inSpace, task })
-      const view = known.question === undefined ? known : { ...known, ...(await askedNow(client, inSpace, task)) }
-      const others = await Promise.all((view.after ?? []).map((one) => otherTask(client, inSpace, one)))
-      return told(call, view, taskPage(inSpace, view, others))
+      const record = await client.call('task', { space: inSpace, task })
+      const view =
+        record.question === undefined ? record : { ...record, ...(await fetchEscalation(client, inSpace, task)) }
+      const dependencies = await Promise.all(
+        (view.after ?? []).map((dependency) => fetchDependency(client, inSpace, dependency)),
+      )
+      return renderResultPage(call, view, taskPage(inSpace, view, dependencies))
     },
   },
   {
@@ -108,18 +116,18 @@ export const taskCommands: readonly Command[] = [
       const [inSpace = '', task = '', input = 'null'] = call.args
       const [delay, after] = [call.text('in'), call.texts('after')]
       const client = call.client()
-      const answer = await client.call('addTask', {
+      const response = await client.call('addTask', {
         space: inSpace,
         task,
         input: parseValue(input),
-        priority: numberOf(call, 'priority'),
-        ...(delay !== undefined && { notBefore: Date.now() + timeOf(delay, 's') }),
+        priority: integerOption(call, 'priority'),
+        ...(delay !== undefined && { notBefore: Date.now() + parseDurationArgument(delay, 's') }),
         ...(after.length > 0 && { after }),
-        ...settingsOf(call),
+        ...parseTaskSettings(call),
       })
       const wait = call.text('wait')
-      if (wait !== undefined) return resultOf(client, inSpace, task, timeOf(wait, 's'))
-      return { data: answer, text: answer.added ? 'added' : 'it existed already, with the same input' }
+      if (wait !== undefined) return awaitTaskResult(client, inSpace, task, parseDurationArgument(wait, 's'))
+      return { data: response, text: response.added ? 'added' : 'it existed already, with the same input' }
     },
   },
   {
@@ -134,11 +142,11 @@ export const taskCommands: readonly Command[] = [
     examples: ['skein tasks next fleet review --wait 20s --lease 10m --json'],
     async run(call) {
       const [inSpace = '', ...names] = call.args
-      const waitMs = timeOf(call.text('wait') ?? '0s', 's')
+      const waitMs = parseDurationArgument(call.text('wait') ?? '0s', 's')
       const lease = call.text('lease')
-      const leaseMs = lease === undefined ? undefined : timeOf(lease, 's')
-      const patience = { timeoutMs: answerMs + waitMs, signal: call.stop }
-      const { task } = await call.client().call('nextTask', { space: inSpace, names, waitMs, leaseMs }, patience)
+      const leaseMs = lease === undefined ? undefined : parseDurationArgument(lease, 's')
+      const requestOptions = { timeoutMs: responseTimeoutMs + waitMs, signal: call.stop }
+      const { task } = await call.client().call('nextTask', { space: inSpace, names, waitMs, leaseMs }, requestOptions)
       if (task === undefined) return { data: null, text: 'no task can be taken now', yes: false }
       const lines = [
         `${task.id}  ${task.attempt}`,
@@ -159,8 +167,8 @@ export const taskCommands: readonly Command[] = [
     examples: ['skein tasks keep fleet review/40 1-3f2a0c0 --note "read 3 files"'],
     run: async (call) => {
       const note = call.text('note')
-      const said = { ...heldBy(call), ...(note !== undefined && { note: parseValue(note) }) }
-      return { data: await call.client().call('keepTask', said), text: 'kept' }
+      const heartbeat = { ...attemptArgs(call), ...(note !== undefined && { note: parseValue(note) }) }
+      return { data: await call.client().call('keepTask', heartbeat), text: 'kept' }
     },
   },
   {
@@ -182,8 +190,8 @@ export const taskCommands: readonly Command[] = [
       'skein tasks finish shop refund/o-9 1-3f2a0c0 --error "no such order" --not-done',
     ],
     run: async (call) => {
-      const ending = { ...heldBy(call), ...endingOf(call) }
-      return { data: await call.client().call('finishTask', ending), text: 'finished' }
+      const outcome = { ...attemptArgs(call), ...parseOutcome(call) }
+      return { data: await call.client().call('finishTask', outcome), text: 'finished' }
     },
   },
   {
@@ -193,7 +201,7 @@ export const taskCommands: readonly Command[] = [
     args: [space, id, { name: 'ANSWER', many: true }],
     options: reasonOption,
     examples: ['skein tasks answer fleet review/43 retry', 'skein tasks answer shop refund/o-9 done re_51'],
-    run: (call) => decide(call, call.args.slice(2).join(' ')),
+    run: (call) => decideEscalation(call, call.args.slice(2).join(' ')),
   },
   {
     name: 'tasks retry',
@@ -201,7 +209,7 @@ export const taskCommands: readonly Command[] = [
     args: [space, id],
     options: reasonOption,
     examples: ['skein tasks retry fleet review/43 --reason "the token is renewed"'],
-    run: (call) => decide(call, 'retry'),
+    run: (call) => decideEscalation(call, 'retry'),
   },
   {
     name: 'tasks drop',
@@ -209,7 +217,7 @@ export const taskCommands: readonly Command[] = [
     args: [space, id],
     options: reasonOption,
     examples: ['skein tasks drop fleet review/43 --reason "the pull request was closed"'],
-    run: (call) => decide(call, 'drop'),
+    run: (call) => decideEscalation(call, 'drop'),
   },
   {
     name: 'tasks undo',
@@ -218,7 +226,7 @@ export const taskCommands: readonly Command[] = [
     args: [space, id],
     options: reasonOption,
     examples: ['skein tasks undo shop refund/o-9 --reason "the wrong customer"'],
-    run: (call) => decide(call, 'undo'),
+    run: (call) => decideEscalation(call, 'undo'),
   },
   {
     name: 'tasks release',
@@ -244,11 +252,11 @@ export const taskCommands: readonly Command[] = [
   },
 ]
 
-/** Settings of a new task, as the options say them. */
-function settingsOf(call: Call) {
+/** Parses the settings of a new task from the options. */
+function parseTaskSettings(call: Call) {
   const time = (option: string): number | undefined => {
     const text = call.text(option)
-    return text === undefined ? undefined : timeOf(text, 's')
+    return text === undefined ? undefined : parseDurationArgument(text, 's')
   }
   const [keyForMs, findAfterMs] = [time('key-for'), time('find-after')]
   const isEffect = call.has('effect') || (keyForMs ?? findAfterMs) !== undefined
@@ -259,7 +267,7 @@ function settingsOf(call: Call) {
   if (cron === undefined && (timeZone ?? missed) !== undefined) throw new UsageError('--zone and --missed need --every')
   if (question === undefined && options.length > 0) throw new UsageError('--option needs --ask')
   return {
-    attempts: numberOf(call, 'attempts'),
+    attempts: integerOption(call, 'attempts'),
     leaseMs: time('lease'),
     ...(isEffect && { effect: { keyForMs, findAfterMs } }),
     ...(call.has('exclusive') && { exclusive: true }),
@@ -271,19 +279,28 @@ function settingsOf(call: Call) {
   }
 }
 
-/** The result of a task, as soon as it has one. */
-export async function resultOf(client: Client, space: string, id: string, waitMs: number): Promise<Answer> {
+/** Waits up to `waitMs` for a task's result. Returns early if the task is escalated or cancelled. */
+export async function awaitTaskResult(
+  client: Client,
+  space: string,
+  id: string,
+  waitMs: number,
+): Promise<CommandResult> {
   for (const untilMs = Date.now() + waitMs; ;) {
-    const leftMs = Math.min(longestWaitMs, Math.max(0, untilMs - Date.now()))
-    const task = await client.call('task', { space, task: id, waitMs: leftMs }, { timeoutMs: answerMs + leftMs })
+    const leftMs = Math.min(maxWaitMs, Math.max(0, untilMs - Date.now()))
+    const task = await client.call(
+      'task',
+      { space, task: id, waitMs: leftMs },
+      { timeoutMs: responseTimeoutMs + leftMs },
+    )
     if (task.state === 'done') return { data: task, text: valueText(task.result) }
-    const isLasting = task.state === 'asking' || task.state === 'dropped'
-    if (isLasting || leftMs === 0) return { data: task, text: oneLine(`${id} is not done: ${task.says}`), yes: false }
+    const isBlocked = task.state === 'asking' || task.state === 'dropped'
+    if (isBlocked || leftMs === 0) return { data: task, text: oneLine(`${id} is not done: ${task.says}`), yes: false }
   }
 }
 
-/** How an attempt ends, as RESULT and the options say it. */
-function endingOf(call: Call) {
+/** Parses the outcome of an attempt from RESULT and the options. */
+function parseOutcome(call: Call) {
   const [error, later, receipt, result] = [call.text('error'), call.text('later'), call.text('receipt'), call.args[3]]
   const [isUnknown, isForGood] = [call.has('unknown'), call.has('for-good')]
   const isNotDone = isForGood || call.has('not-done')
@@ -291,43 +308,47 @@ function endingOf(call: Call) {
   if ([isDone, error !== undefined && !isUnknown, isUnknown, later !== undefined].filter(Boolean).length > 1) {
     throw new UsageError('give one of RESULT (perhaps with --receipt), --error, --unknown and --later')
   }
-  const refusal = isForGood ? '--for-good' : '--not-done'
-  if (isNotDone && error === undefined) throw new UsageError(`${refusal} needs --error TEXT: say why`)
-  if (isNotDone && isUnknown) throw new UsageError(`give one of ${refusal} and --unknown`)
+  const rejectionFlag = isForGood ? '--for-good' : '--not-done'
+  if (isNotDone && error === undefined) throw new UsageError(`${rejectionFlag} needs --error TEXT: say why`)
+  if (isNotDone && isUnknown) throw new UsageError(`give one of ${rejectionFlag} and --unknown`)
   if (isUnknown) return { isUnknown, error }
   if (error !== undefined) return { error, ...(isNotDone && { isNotDone }), ...(isForGood && { isForGood }) }
-  if (later !== undefined) return { laterMs: timeOf(later, 's') }
+  if (later !== undefined) return { laterMs: parseDurationArgument(later, 's') }
   return { result: parseValue(result ?? 'null'), receipt }
 }
 
-/** The question with what is there now. A token that may not answer does not see that. */
-async function askedNow(client: Client, space: string, task: string): Promise<Pick<TaskView, 'question'>> {
+/** Fetches the task's escalation with a fresh observation. Returns no fields if the token may not decide it. */
+async function fetchEscalation(client: Client, space: string, task: string): Promise<Pick<TaskView, 'question'>> {
   try {
     const { question } = await client.call('lookAtTask', { space, task })
     return question === undefined ? {} : { question }
   } catch (error) {
-    if (error instanceof Refused) return {}
+    if (error instanceof CommandRejectedError) return {}
     throw error
   }
 }
 
-/** A task that another one waits for. A token may not be able to read it. */
-async function otherTask(client: Client, space: string, task: string): Promise<KnownTask> {
+/** Fetches a dependency of a task, or a placeholder if the token may not read it. */
+async function fetchDependency(client: Client, space: string, task: string): Promise<PartialTask> {
   try {
     return await client.call('task', { space, task })
   } catch (error) {
-    if (error instanceof Refused) return { id: task, says: error.message }
+    if (error instanceof CommandRejectedError) return { id: task, says: error.message }
     throw error
   }
 }
 
-/** The attempt that the call names. */
-function heldBy({ args: [inSpace = '', task = '', held = ''] }: Call) {
-  return { space: inSpace, task, attempt: held }
+/** Returns the attempt named on the command line. */
+function attemptArgs({ args: [inSpace = '', task = '', attemptId = ''] }: Call) {
+  return { space: inSpace, task, attempt: attemptId }
 }
 
-/** Answers the question of a task, by default the one that the call names. */
-export async function decide(call: Call, answer: string, task: string = call.args[1] ?? ''): Promise<Answer> {
+/** Decides an escalated task, by default the one named on the command line. */
+export async function decideEscalation(
+  call: Call,
+  answer: string,
+  task: string = call.args[1] ?? '',
+): Promise<CommandResult> {
   const request = { space: call.args[0] ?? '', task, answer, reason: call.text('reason') }
   const data = await call.client().call('answerTask', request)
   return { data, text: data.effect === undefined ? 'decided' : `decided. ${data.effect}` }

@@ -1,16 +1,16 @@
 /**
- * The tokens that agents use for the HTTP API. They are in a file of the data directory, and a running node notices changes to
- * it.
+ * Commands that manage agents' tokens for the HTTP API. Tokens are stored in a file in the data directory, and a
+ * running node picks up changes to it.
  */
 import { existsSync } from 'node:fs'
-import { grantIn, rights, type Grant } from '../../../src/service/rights.ts'
+import { parseGrant, rights, type Grant } from '../../../src/service/rights.ts'
 import type { TokenStore } from '../../../src/service/tokens.ts'
 import { countText } from '../../../src/base/readable.ts'
-import { OutOfReach, UsageError, dirOption, type Call, type Command } from '../command.ts'
+import { UnreachableError, UsageError, dirOption, type Call, type Command } from '../command.ts'
 import { programName } from '../program.ts'
 import { tokensPath } from '../../../src/node/storage/data-dir.ts'
-import { told } from '../told.ts'
-import { timeOf } from './entries.ts'
+import { renderResultPage } from '../told.ts'
+import { parseDurationArgument } from './entries.ts'
 import { dirOf } from '../reach-node.ts'
 
 export const tokenCommands: readonly Command[] = [
@@ -28,14 +28,14 @@ export const tokenCommands: readonly Command[] = [
     local: true,
     async run(call) {
       const [agent = ''] = call.args
-      const grants = call.texts('grant').map(grantOf)
+      const grants = call.texts('grant').map(parseGrantOption)
       const expires = call.text('expires')
-      const made = (await tokens(call)).create({
+      const created = (await openTokenStore(call)).create({
         agent,
         ...(grants.length > 0 && { grants }),
-        ...(expires !== undefined && { expiresMs: Date.now() + timeOf(expires, 'ms') }),
+        ...(expires !== undefined && { expiresMs: Date.now() + parseDurationArgument(expires, 'ms') }),
       })
-      return { data: made, text: made.token, note: `token ${made.id} of ${agent}: it is not shown again` }
+      return { data: created, text: created.token, note: `token ${created.id} of ${agent}: it is not shown again` }
     },
   },
   {
@@ -45,7 +45,7 @@ export const tokenCommands: readonly Command[] = [
     examples: ['skein key agent list'],
     local: true,
     async run(call) {
-      const store = await tokens(call)
+      const store = await openTokenStore(call)
       const all = store.list()
       const rows = all.map(({ id, agent, grants, createdMs, expiresMs }) => ({
         id,
@@ -58,7 +58,7 @@ export const tokenCommands: readonly Command[] = [
         ? 'No tokens are left, but requests still need one'
         : 'There are no tokens: every program on this host may do everything'
       const none = { says, does: 'make one', command: 'key agent new', args: ['AGENT'] }
-      return told(call, all, { title: [countText(all.length, 'token')], lists: [{ rows, none }] })
+      return renderResultPage(call, all, { title: [countText(all.length, 'token')], lists: [{ rows, none }] })
     },
   },
   {
@@ -70,38 +70,38 @@ export const tokenCommands: readonly Command[] = [
     local: true,
     async run(call) {
       const [id = ''] = call.args
-      const revoked = (await tokens(call)).revoke(id)
+      const revoked = (await openTokenStore(call)).revoke(id)
       return { data: { id, revoked }, text: revoked ? `${id} is revoked` : `there is no token ${id}`, yes: revoked }
     },
   },
 ]
 
-const grantText = ({ rights: own, space, prefix }: Grant): string =>
-  `${own.join(',')}:${space}${prefix === '' ? '' : `/${prefix}`}`
+const grantText = ({ rights: permissions, space, prefix }: Grant): string =>
+  `${permissions.join(',')}:${space}${prefix === '' ? '' : `/${prefix}`}`
 
-function grantOf(text: string): Partial<Grant> & Pick<Grant, 'rights'> {
-  const grant = grantIn(text)
+function parseGrantOption(text: string): Partial<Grant> & Pick<Grant, 'rights'> {
+  const grant = parseGrant(text)
   if (grant === undefined)
     throw new UsageError(`${text} is not RIGHTS[:SPACE[/PREFIX]]; rights are ${rights.join(', ')}`)
   const { space = '' } = grant
   const [name = '', ...others] = space.split(',')
-  if (others.some((word) => grantIn(word) !== undefined)) {
-    const apart = `--grant ${grant.rights.join(',')}:${name} --grant ${others.join(',')}`
-    throw new UsageError(`${space} is not the name of a space. Give --grant once for each: ${apart}`)
+  if (others.some((word) => parseGrant(word) !== undefined)) {
+    const suggestion = `--grant ${grant.rights.join(',')}:${name} --grant ${others.join(',')}`
+    throw new UsageError(`${space} is not the name of a space. Give --grant once for each: ${suggestion}`)
   }
   return grant
 }
 
-async function tokens(call: Call): Promise<TokenStore> {
+async function openTokenStore(call: Call): Promise<TokenStore> {
   const dir = dirOf(call)
   if (!existsSync(dir)) {
-    throw new OutOfReach(
+    throw new UnreachableError(
       'store_foreign',
       `there is no data directory ${dir}`,
       `Name it with --dir, or create one with \`${programName} up\`.`,
     )
   }
-  // Loaded on demand: it checks agent names, and thereby loads all types.
+  // Loaded on demand, because it validates agent names and so imports all CRDT types.
   const { TokenStore } = await import('../../../src/service/tokens.ts')
   return new TokenStore(tokensPath(dir))
 }

@@ -1,7 +1,7 @@
 /** Prints changes as they happen. The client resumes a broken connection, and reports any gap. */
 import { oneLine } from '../../../src/base/readable.ts'
 import type { WatchEvent } from '../../../src/node/watch/watch.ts'
-import { countOf, type Call, type Command } from '../command.ts'
+import { countOption, type Call, type Command } from '../command.ts'
 
 export const watchCommand: Command = {
   name: 'watch',
@@ -16,25 +16,25 @@ export const watchCommand: Command = {
   examples: ['skein watch tasks', 'skein watch tasks t- --json | while read -r change; do …; done'],
   async run(call) {
     const [space = '', prefix = ''] = call.args
-    const [key, since, most] = [call.text('key'), call.text('since'), countOf(call, 'count')]
-    // This names what is wrong if the node does not answer.
+    const [key, since, maxEvents] = [call.text('key'), call.text('since'), countOption(call, 'count')]
+    // Fail early with a useful error if the node is unreachable.
     await call.client().call('me')
     await using client = await call.client().connect()
     const watched = client.space(space)
     const options = { signal: call.stop, ...(since !== undefined && { since }) }
-    let seen = 0
+    let eventCount = 0
     for await (const event of key === undefined
       ? watched.watch({ ...options, prefix })
       : watched.watchKey(key, options)) {
-      tell(call, event)
-      if (++seen >= most) return undefined
+      printEvent(call, event)
+      if (++eventCount >= maxEvents) return undefined
       await call.screen.hasRoom()
     }
     return undefined
   },
 }
 
-function tell({ json, screen }: Call, event: WatchEvent): void {
+function printEvent({ json, screen }: Call, event: WatchEvent): void {
   if (json) return screen.line(JSON.stringify(event))
   if (event.kind === 'gap') return screen.line(screen.paint('doubtful', `changes are missing: ${event.cause}`))
   const { key, type = '', deleted, agent, reason, at, local, conflict } = event
@@ -43,8 +43,8 @@ function tell({ json, screen }: Call, event: WatchEvent): void {
     local ? `by ${agent}` : `by ${agent}, at another node`,
     ...(reason === undefined ? [] : [reason]),
   ]
-  const doubt = conflict ? [screen.paint('doubtful', 'concurrent writes')] : []
-  // Fold keys and reasons into one line for each change, so that line breaks in them cannot fake another change.
+  const conflictMarker = conflict ? [screen.paint('doubtful', 'concurrent writes')] : []
+  // Print each change on one line, so that a newline in a key or reason cannot forge another change.
   const line = oneLine([new Date(at).toISOString(), key, notes.join(', ')].join('  '))
-  screen.line([line, ...doubt].join('  '))
+  screen.line([line, ...conflictMarker].join('  '))
 }

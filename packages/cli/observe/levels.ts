@@ -1,4 +1,6 @@
-/** Names of log parts and levels. They are separate from the log, so that reading settings does not load pino. */
+/**
+ * Names of log components and levels. They are separate from the logger so that parsing settings does not load pino.
+ */
 
 /** The components that write log lines. Each line names one as its `part`. */
 export const logParts = ['node', 'store', 'transport', 'gossip', 'sync', 'http', 'config'] as const

@@ -1,8 +1,9 @@
 /**
- * The log: JSON lines for machines or short lines for people, with a level for each part. pino writes in this process and
- * synchronously, so lines logged before a crash are not lost.
+ * Structured logging: JSON lines or a short human-readable format, with a level per component. pino writes
+ * synchronously and in-process, so lines logged before a crash are not lost.
  *
- * Levels are set like `info,gossip=debug`: one for all parts, then exceptions. A call below the level does nothing.
+ * Levels are written like `info,gossip=debug`: a default, then per-component overrides. A call below the level is a
+ * no-op.
  */
 import { pino, type Logger } from 'pino'
 import { oneLine, readable } from '../../../src/base/readable.ts'
@@ -10,14 +11,14 @@ import { logParts, type LogLevels, type LogPart } from './levels.ts'
 
 export type Loggers = Readonly<Record<LogPart, Logger>>
 
-/** Where lines go. The default is standard error, because standard output is for results. */
+/** Destination of log lines. The default is standard error, because standard output carries results. */
 interface LogSink {
   write(line: string): unknown
 }
 
 interface LogConfig {
   readonly levels: LogLevels
-  /** Lines for people instead of JSON. */
+  /** Use the human-readable format instead of JSON. */
   readonly pretty: boolean
   readonly colour: boolean
   readonly sink: LogSink
@@ -30,7 +31,7 @@ export function openLog({ levels, pretty, colour, sink }: LogConfig): Loggers {
       base: {},
       timestamp: () => `,"time":"${new Date().toISOString()}"`,
       formatters: { level: (label) => ({ level: label }) },
-      // Secrets should never be logged. If one is, it is masked here.
+      // Secrets should never be logged; this masks any that are.
       redact: {
         paths: ['token', 'key', 'fleetKey', 'authorization', '*.token', '*.fleetKey', '*.authorization'],
         censor: '***',
@@ -44,15 +45,18 @@ export function openLog({ levels, pretty, colour, sink }: LogConfig): Loggers {
   return Object.fromEntries(parts) as unknown as Loggers
 }
 
-/** Adds the node's id to all further lines. Call it once, because pino would repeat the field. */
+/** Adds the node's id to all subsequent lines. Call it only once, or pino repeats the field. */
 export function nameNode(log: Loggers, node: string): void {
   for (const part of logParts) log[part].setBindings({ node })
 }
 
 const colours: Readonly<Record<string, number>> = { trace: 90, debug: 90, info: 32, warn: 33, error: 31, fatal: 31 }
-const always: ReadonlySet<string> = new Set(['level', 'time', 'part', 'msg', 'node'])
+const standardFields: ReadonlySet<string> = new Set(['level', 'time', 'part', 'msg', 'node'])
 
-/** A line for people: time of day, level, part and message, then the other fields as `name=value`. */
+/**
+ * Formats a JSON line for human readers: time of day, level, component and message, then the other fields as
+ * `name=value`.
+ */
 export function prettyLine(line: string, colour: boolean): string {
   let fields: Record<string, unknown>
   try {
@@ -62,8 +66,8 @@ export function prettyLine(line: string, colour: boolean): string {
   }
   const { level, time, part, msg, err } = fields
   const paint = (code: number, text: string): string => (colour ? `\u001B[${code}m${text}\u001B[0m` : text)
-  const more = Object.entries(fields)
-    .filter(([name]) => !always.has(name) && name !== 'err')
+  const extras = Object.entries(fields)
+    .filter(([name]) => !standardFields.has(name) && name !== 'err')
     .map(([name, value]) => paint(90, oneLine(`${name}=${typeof value === 'string' ? value : JSON.stringify(value)}`)))
   const stack = typeof err === 'object' && err !== null && 'stack' in err ? [`\n${readable(String(err.stack))}`] : []
   return [
@@ -71,7 +75,7 @@ export function prettyLine(line: string, colour: boolean): string {
     paint(colours[text(level)] ?? 0, text(level).toUpperCase().padEnd(5)),
     `${text(part)}:`,
     text(msg),
-    ...more,
+    ...extras,
     ...stack,
   ].join(' ')
 }

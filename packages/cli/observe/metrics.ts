@@ -1,14 +1,15 @@
 /**
- * The metrics of a node. One table defines them, for the Prometheus registry and for docs/reference/metrics.md. The driver fills them through
- * an optional object: without it, metrics cost nothing. With it, the driver binds each series once and then only adds numbers. A
- * series appears in the output once it is bound.
+ * The metrics of a node. One table defines them for both the Prometheus registry and docs/reference/metrics.md. The
+ * driver reports through an optional object, so metrics cost nothing when disabled. When enabled, it binds each series
+ * once and afterwards only adds numbers. A series appears in the output once it is bound.
  *
- * prom-client writes the text format. It would make a key of the labels for each number, so the numbers are kept here.
+ * prom-client is used only to write the text format. Values are stored here, because prom-client would build a key from
+ * the labels on every update.
  */
 import { Registry, collectDefaultMetrics, type Metric } from 'prom-client'
 import { limits } from '../../../src/base/limits.ts'
 
-export interface MetricFacts {
+export interface MetricDefinition {
   readonly kind: 'counter' | 'gauge' | 'histogram'
   readonly help: string
   readonly labels: readonly string[]
@@ -18,11 +19,11 @@ export interface MetricFacts {
 
 /** Upper bounds in seconds. */
 export const buckets: Readonly<Record<'lag' | 'work' | 'repair', readonly number[]>> = {
-  /** From a write on the same host to a lag of one minute. Above that, the exact size tells nothing more. */
+  /** From a same-host write up to one minute of lag, beyond which the exact value no longer matters. */
   lag: [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60],
-  /** From a step in memory to a disk that stalls. */
+  /** From an in-memory step up to a stalled disk. */
   work: [0.0001, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1, 5],
-  /** From a repair that follows at once to one that waits for a person over a weekend. */
+  /** From an immediate repair up to one that waits for an operator over a weekend. */
   repair: [1, 10, 60, 300, 900, 3_600, 14_400, 86_400, 259_200],
 }
 
@@ -30,10 +31,10 @@ const counter = <const Labels extends readonly string[]>(labels: Labels, help: s
   ({ kind: 'counter', help, labels }) as const
 const gauge = <const Labels extends readonly string[]>(labels: Labels, help: string) =>
   ({ kind: 'gauge', help, labels }) as const
-const histogram = <const Labels extends readonly string[]>(of: keyof typeof buckets, labels: Labels, help: string) =>
-  ({ kind: 'histogram', help, labels, buckets: of }) as const
+const histogram = <const Labels extends readonly string[]>(scale: keyof typeof buckets, labels: Labels, help: string) =>
+  ({ kind: 'histogram', help, labels, buckets: scale }) as const
 
-/** All metrics, without the prefix. */
+/** All metrics, named without `metricPrefix`. */
 export const metricTable = {
   troubles: gauge(['kind'], 'Troubles that need a person, by kind, as `skein tonight` lists them.'),
   build_info: gauge(['version'], 'Always 1. The label has the version of the node.'),
@@ -207,7 +208,7 @@ export const metricTable = {
 export const metricPrefix = 'skein_' as const
 
 type Table = typeof metricTable
-type NameOf<Kind extends MetricFacts['kind']> = {
+type NameOf<Kind extends MetricDefinition['kind']> = {
   [Name in keyof Table]: Table[Name]['kind'] extends Kind ? Name : never
 }[keyof Table]
 type LabelsOf<Name extends keyof Table> = { readonly [Label in Table[Name]['labels'][number]]: string }
@@ -224,23 +225,26 @@ export interface Metrics {
   counter<Name extends CounterName>(name: Name, labels: LabelsOf<Name>): (by?: number) => void
   /** Binds a series. Call the result to record a value. */
   histogram<Name extends HistogramName>(name: Name, labels: LabelsOf<Name>): (value: number) => void
-  /** `read` is called for each scrape. A second one for the same name replaces the first. */
+  /** Registers `read`, which is called on each scrape. A later registration under the same name replaces it. */
   gauge<Name extends GaugeName>(name: Name, read: () => Reading<Name> | Promise<Reading<Name>>): void
   /** All metrics in the Prometheus text format. */
   text(): Promise<string>
 }
 
-/** Names of peers and origins change for ever, and the output must not grow with them. So only the first values of a label are shown. */
-function shownIn(first: Set<string | undefined>, value: string | undefined): string | undefined {
-  if (first.size < limits.metricLabelValues) first.add(value)
-  return first.has(value) ? value : 'other'
+/**
+ * Bounds label cardinality. Peer and origin names churn indefinitely, so only the first values of a label are kept and
+ * the rest become `other`.
+ */
+function boundLabelValue(admitted: Set<string | undefined>, value: string | undefined): string | undefined {
+  if (admitted.size < limits.metricLabelValues) admitted.add(value)
+  return admitted.has(value) ? value : 'other'
 }
 
 type Labels = Readonly<Record<string, string>>
 
 interface Series {
   readonly labels: Labels
-  /** Of a histogram: the upper bounds of its buckets, and the number of values in each. */
+  /** Histograms only: the upper bound of each bucket, and the number of values in it. */
   readonly bounds: readonly number[]
   readonly counts: number[]
   sum: number
@@ -248,29 +252,32 @@ interface Series {
 
 const emptyTable = (name: keyof Table) => ({
   series: new Map<string, Series>(),
-  /** The first values of each label. */
-  first: factsOf(name).labels.map(() => new Set<string | undefined>()),
+  /** The values admitted so far for each label. */
+  first: definitionOf(name).labels.map(() => new Set<string | undefined>()),
 })
 
 export function openMetrics(options: { readonly process?: boolean } = {}): Metrics {
   const registry = new Registry()
-  /** Process metrics start with the first scrape, because they wake the event loop a hundred times per second. */
+  /**
+   * Process metrics are deferred until the first scrape, because collecting them wakes the event loop a hundred times
+   * per second.
+   */
   let awaitsProcess = options.process === true
   const tables = new Map<string, ReturnType<typeof emptyTable>>()
   const readings = new Map<string, () => Reading<GaugeName> | Promise<Reading<GaugeName>>>()
 
   const tableOf = (name: keyof Table): ReturnType<typeof emptyTable> => {
-    const known = tables.get(name)
-    if (known !== undefined) return known
+    const existing = tables.get(name)
+    if (existing !== undefined) return existing
     const table = emptyTable(name)
     tables.set(name, table)
-    const metric = { name: metricPrefix + name, help: factsOf(name).help, type: factsOf(name).kind }
+    const metric = { name: metricPrefix + name, help: definitionOf(name).help, type: definitionOf(name).kind }
     const get = async (): Promise<object> => {
       const reading = await readings.get(name)?.()
       if (reading !== undefined) tables.set(name, emptyTable(name))
-      // Two spaces may have tasks of one name. Their values add up.
+      // Readings with equal labels are summed: two spaces may have tasks of the same name.
       for (const [labels, value] of reading ?? []) seriesOf(name, labels).sum += value
-      return { ...metric, values: [...tableOf(name).series.values()].flatMap((series) => valuesOf(name, series)) }
+      return { ...metric, values: [...tableOf(name).series.values()].flatMap((series) => samplesOf(name, series)) }
     }
     registry.registerMetric({ ...metric, get } as unknown as Metric)
     return table
@@ -278,14 +285,21 @@ export function openMetrics(options: { readonly process?: boolean } = {}): Metri
 
   const seriesOf = (name: keyof Table, labels: Labels): Series => {
     const { series: table, first } = tableOf(name)
-    const { labels: names, buckets: scale } = factsOf(name)
-    const keyOf = (of: Labels): string => names.map((label) => of[label]).join('\n')
-    const known = table.get(keyOf(labels))
-    if (known !== undefined) return known
-    const shown = Object.fromEntries(names.map((label, at) => [label, shownIn(first[at]!, labels[label])])) as Labels
+    const { labels: names, buckets: scale } = definitionOf(name)
+    const keyOf = (values: Labels): string => names.map((label) => values[label]).join('\n')
+    const existing = table.get(keyOf(labels))
+    if (existing !== undefined) return existing
+    const boundedLabels = Object.fromEntries(
+      names.map((label, index) => [label, boundLabelValue(first[index]!, labels[label])]),
+    ) as Labels
     const bounds = scale === undefined ? [] : [...buckets[scale], Infinity]
-    const series = table.get(keyOf(shown)) ?? { labels: shown, bounds, counts: bounds.map(() => 0), sum: 0 }
-    table.set(keyOf(shown), series)
+    const series = table.get(keyOf(boundedLabels)) ?? {
+      labels: boundedLabels,
+      bounds,
+      counts: bounds.map(() => 0),
+      sum: 0,
+    }
+    table.set(keyOf(boundedLabels), series)
     return series
   }
 
@@ -315,19 +329,19 @@ export function openMetrics(options: { readonly process?: boolean } = {}): Metri
   }
 }
 
-/** The lines of a series. */
-function valuesOf(name: keyof Table, { labels, bounds, counts, sum }: Series): object[] {
+/** Returns the output samples of a series. */
+function samplesOf(name: keyof Table, { labels, bounds, counts, sum }: Series): object[] {
   if (counts.length === 0) return [{ labels, value: sum }]
   const metricName = metricPrefix + name
   let value = 0
-  const buckets = counts.map((count, at) => {
-    const le = String(bounds[at]).replace('Infinity', '+Inf')
+  const buckets = counts.map((count, index) => {
+    const le = String(bounds[index]).replace('Infinity', '+Inf')
     return { metricName: `${metricName}_bucket`, labels: { le, ...labels }, value: (value += count) }
   })
   const count = { metricName: `${metricName}_count`, labels, value }
   return [...buckets, { metricName: `${metricName}_sum`, labels, value: sum }, count]
 }
 
-function factsOf(name: keyof Table): MetricFacts {
+function definitionOf(name: keyof Table): MetricDefinition {
   return metricTable[name]
 }

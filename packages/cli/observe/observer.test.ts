@@ -2,7 +2,7 @@
  * Two nodes with one observer each. One trace shows the way of a write, from the writer to the other disk. Failures of peers are
  * counted.
  */
-import { placeText } from '../../../src/gossip/member-table.ts'
+import { encodeMemberMeta } from '../../../src/gossip/member-table.ts'
 import { trace } from '@opentelemetry/api'
 import { afterEach, expect, test, vi } from 'vitest'
 import { SkeinError } from '../../../src/base/errors.ts'
@@ -14,7 +14,7 @@ import { openNode } from '../../../src/node/open/open.ts'
 import { openWsTransport } from '../../../src/transport/ws.ts'
 import type { NodeId } from '../../../src/wire/frame.ts'
 import { openWorld } from '../../world/index.ts'
-import { gaugesOf, observerOf, transportEventsIn } from './observer.ts'
+import { registerNodeGauges, createObserver, transportEventReporter } from './observer.ts'
 import type { Observer } from '../../../src/node/observer-callbacks.ts'
 
 afterEach(() => trace.disable())
@@ -29,7 +29,7 @@ function logInto(lines: string[]): Loggers {
 }
 
 function observer(name: string, metrics: Metrics = openMetrics(), lines: string[] = []): Observer {
-  return observerOf({ log: logInto(lines), metrics, tracing: openTracing(name) })
+  return createObserver({ log: logInto(lines), metrics, tracing: openTracing(name) })
 }
 
 test('a write is traced from its writer to the disk of another node', async () => {
@@ -89,7 +89,7 @@ test('invalid data from a peer and failed dials are counted', async () => {
 test('effects that were found to be done, and effects that happened twice, are counted', async () => {
   const metrics = openMetrics()
   await using node = await openNode({ memory: true, agent: 'ann', observer: observer('one', metrics) })
-  gaugesOf(metrics, node)
+  registerNodeGauges(metrics, node)
   const space = node.space('shop')
   const { tasks } = space
   let calls = 0
@@ -122,7 +122,7 @@ test('effects that were found to be done, and effects that happened twice, are c
 test('a stuck task is counted, and marked in the listing', async () => {
   const metrics = openMetrics()
   await using node = await openNode({ memory: true, agent: 'ann', observer: observer('one', metrics) })
-  gaugesOf(metrics, node)
+  registerNodeGauges(metrics, node)
   const space = node.space('shop')
   const { tasks } = space
   await tasks.add('pack/o-1', { input: null })
@@ -148,7 +148,7 @@ test('refusals name nodes as people call them', () => {
   const member = {
     node,
     address: '',
-    zone: placeText('eu', 'oslo'),
+    zone: encodeMemberMeta('eu', 'oslo'),
     version: 0,
     incarnation: 0,
     state: 'alive',
@@ -186,7 +186,7 @@ test('a failure that repeats is logged once, until a connection succeeds or the 
 test('strangers cannot fill the log: each refusal is counted, but logged only once an hour for an address', async () => {
   const lines: string[] = []
   const metrics = openMetrics()
-  const told = transportEventsIn(metrics, logInto(lines))
+  const told = transportEventReporter(metrics, logInto(lines))
   const knock = (remote: string): void =>
     told({ kind: 'refused', direction: 'in', remote, reason: 'proof', what: 'it knows no fleet key of ours' })
   for (let i = 0; i < 1000; i++) knock('10.0.0.1')

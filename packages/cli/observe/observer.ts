@@ -1,17 +1,17 @@
-/** Turns the events of a node into log lines and metrics. All wording of events is here. */
+/** Translates a node's events into log lines and metrics. All event messages are worded here. */
 import { DriftWatch } from '../../../src/node/drift-watch.ts'
-import { placeIn } from '../../../src/gossip/member-table.ts'
+import { decodeMemberMeta } from '../../../src/gossip/member-table.ts'
 import type { Observer } from '../../../src/node/observer-callbacks.ts'
 import type { SessionReport, SyncEvent } from '../../../src/anti-entropy/output.ts'
 import { limits } from '../../../src/base/limits.ts'
-import { readyPart, type Sweep } from '../../../src/tasks/drift/known.ts'
+import { readyFraction, type Sweep } from '../../../src/tasks/drift/known.ts'
 import { timeToMs } from '../../../src/crdt/clock.ts'
 import { severities } from '../../../src/conflicts/rules/rule.ts'
 import type { Loggers } from './log.ts'
 import type { GaugeName, Metrics } from './metrics.ts'
-import type { Traced, Tracing } from './trace.ts'
+import type { TracedDot, Tracing } from './trace.ts'
 import type { Space } from '../../../src/replica/space.ts'
-import { reasons } from '../../../src/tasks/phase.ts'
+import { escalationReasons } from '../../../src/tasks/phase.ts'
 import { memberStates } from '../../../src/wire/member-frames.ts'
 import type { TransportEvent } from '../../../src/transport/transport.ts'
 import type { Commit } from '../../../src/node/storage/commits.ts'
@@ -19,49 +19,50 @@ import type { MachineEvent } from '../../../src/node/machine/input-output.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
 import { ownVersion } from '../../../src/node/version.ts'
 
-interface ObserverParts {
+interface ObserverDeps {
   readonly log: Loggers
   readonly metrics: Metrics
   readonly tracing: Tracing | undefined
 }
 
 /**
- * How many different repeated problems are logged, each once. A guess: in a fleet that is mostly down, some examples
- * are enough.
+ * Maximum number of distinct recurring problems that are logged, once each. Untuned; a few examples suffice when most
+ * of a fleet is down.
  */
-const toldOnce = 256
-/** A sweep that is older says nothing about the present. A guess: many times the usual interval. */
+const maxLoggedProblems = 256
+/** Age beyond which a sweep is considered stale. Untuned; many times the default interval. */
 const staleSweepMs = 3_600_000
-/** A guess: of a hundred things, one may be under repair. */
-const usualTarget = 0.99
-/** At most one slow request is logged in this time. A guess: on a busy host there are many. */
-const slowEveryMs = 10_000
-/** After this time, refused strangers are logged again. A guess. */
-const toldAgainMs = 3_600_000
+/** Default service level: one resource in a hundred may be under repair. Untuned. */
+const defaultTarget = 0.99
+/** Minimum interval between log lines about slow requests, which are frequent on a busy host. Untuned. */
+const slowLogIntervalMs = 10_000
+/** Interval after which rejected unauthenticated connections are logged again. Untuned. */
+const relogIntervalMs = 3_600_000
 
-function isNew(told: Set<string>, what: string): boolean {
-  if (told.has(what) || told.size >= toldOnce) return false
-  told.add(what)
+function isFirstOccurrence(logged: Set<string>, key: string): boolean {
+  if (logged.has(key) || logged.size >= maxLoggedProblems) return false
+  logged.add(key)
   return true
 }
 
-export function observerOf({ log, metrics, tracing }: ObserverParts): Observer {
+export function createObserver({ log, metrics, tracing }: ObserverDeps): Observer {
   const [written, sent, received, repeated, voided] = (
     ['written', 'sent', 'received', 'repeated', 'void'] as const
   ).map((direction) => metrics.counter('deltas_total', { direction })) as [Count, Count, Count, Count, Count]
   const [writtenBytes, sentBytes, receivedBytes, repeatedBytes] = (
     ['written', 'sent', 'received', 'repeated'] as const
   ).map((direction) => metrics.counter('delta_bytes_total', { direction })) as [Count, Count, Count, Count]
-  /** By the ids of nodes. */
+  /** Node names, by node id. */
   const names = new Map<string, string>()
-  const named = (text: string): string => text.replaceAll(/\b[0-9a-f]{16}\b/g, (id) => names.get(id) || id)
+  const withNodeNames = (text: string): string => text.replaceAll(/\b[0-9a-f]{16}\b/g, (id) => names.get(id) || id)
   const unreached = new Set<string>()
-  /** Refusals in either direction since a link last came up. */
-  const refused = new Set<string>()
-  /** Failing dials are repeated, so warn only the first time. */
-  const levelOf = (told: Set<string>, what: string): 'warn' | 'debug' => (isNew(told, what) ? 'warn' : 'debug')
+  /** Rejections, in either direction, since a link last came up. */
+  const rejections = new Set<string>()
+  /** Failed dials are retried, so warn only the first time. */
+  const levelOf = (logged: Set<string>, key: string): 'warn' | 'debug' =>
+    isFirstOccurrence(logged, key) ? 'warn' : 'debug'
   metrics.counter('dial_failures_total', { code: 'peer_unreachable' })
-  // Counters that should stay at 0 are reported from the start, because an alarm needs a value to rise from.
+  // Export counters that should stay at 0 from the start, because an alert on an increase needs an initial sample.
   for (const what of ['void', 'integrity', 'fork', 'apart', 'store'])
     metrics.counter('integrity_events_total', { what })
   const droppedPeer = metrics.counter('dropped_total', { what: 'peer' })
@@ -72,7 +73,7 @@ export function observerOf({ log, metrics, tracing }: ObserverParts): Observer {
   metrics.counter('conflict_repeats_total', { rule: 'field' })
   for (const kind of ['notify', 'ask', 'detect', 'run'])
     metrics.counter('conflict_errands_total', { kind, outcome: 'done' })
-  for (const why of reasons) {
+  for (const why of escalationReasons) {
     metrics.counter('questions_total', { why })
     metrics.histogram('question_wait_seconds', { why, by: 'agent' })
   }
@@ -91,7 +92,7 @@ export function observerOf({ log, metrics, tracing }: ObserverParts): Observer {
     worstLagMs = 0
     return [[{}, seconds]]
   })
-  const uncommitted = tracing === undefined ? undefined : new Uncommitted(tracing)
+  const uncommitted = tracing === undefined ? undefined : new CommitTracer(tracing)
   return {
     applied({ space, delta, body, nowMs, own, fault }, batch) {
       if (fault !== undefined) voided()
@@ -112,11 +113,11 @@ export function observerOf({ log, metrics, tracing }: ObserverParts): Observer {
     },
     sent(to, space, { origin, seq, bodies }) {
       sent(bodies.length)
-      for (const [at, body] of bodies.entries()) {
+      for (const [index, body] of bodies.entries()) {
         sentBytes(body.length)
         if (tracing === undefined) continue
         const nowMs = Date.now()
-        tracing.span('send', { space: space.name, origin, seq: seq + at }, nowMs, nowMs, { 'skein.peer': to })
+        tracing.span('send', { space: space.name, origin, seq: seq + index }, nowMs, nowMs, { 'skein.peer': to })
       }
     },
     repeated(sizeBytes) {
@@ -129,7 +130,7 @@ export function observerOf({ log, metrics, tracing }: ObserverParts): Observer {
     },
     tookLong({ caller, operation }, ms) {
       if (performance.now() < quietUntilMs) return
-      quietUntilMs = performance.now() + slowEveryMs
+      quietUntilMs = performance.now() + slowLogIntervalMs
       log.node.info({ caller, operation, ms: Math.round(ms) }, 'a slow request: nobody else was answered meanwhile')
     },
     probed: (_node, tookMs) => probed(tookMs / 1000),
@@ -139,11 +140,11 @@ export function observerOf({ log, metrics, tracing }: ObserverParts): Observer {
     },
     watcherFellBehind: () => droppedWatcher(),
     event(event) {
-      if (event.kind === 'peer' && event.state === 'up') refused.clear()
-      if (event.kind === 'member') names.set(event.member.node, placeIn(event.member.zone).name)
-      if (event.kind !== 'refused') return told(event, log, metrics)
+      if (event.kind === 'peer' && event.state === 'up') rejections.clear()
+      if (event.kind === 'member') names.set(event.member.node, decodeMemberMeta(event.member.zone).name)
+      if (event.kind !== 'refused') return reportEvent(event, log, metrics)
       const { code, reason } = event
-      log.transport[levelOf(refused, reason)]({ code }, `a peer refused this node: ${named(reason)}`)
+      log.transport[levelOf(rejections, reason)]({ code }, `a peer refused this node: ${withNodeNames(reason)}`)
     },
     arbiterAsked: (outcome) => metrics.counter('arbiter_requests_total', { outcome })(),
     arbiterChanged({ name, state, why }) {
@@ -166,13 +167,13 @@ export function observerOf({ log, metrics, tracing }: ObserverParts): Observer {
     taskTaken: (name, waitedMs) => metrics.histogram('task_wait_seconds', { name })(waitedMs / 1000),
     errand({ kind, name, outcome, count, seconds, why }) {
       metrics.counter('conflict_errands_total', { kind, outcome })(count)
-      const about = { kind, name, count, seconds, ...(why !== undefined && { why }) }
-      if (why === undefined) log.node.info(about, `conflict job ${outcome}`)
-      else log.node.warn(about, `conflict job ${outcome}`)
+      const fields = { kind, name, count, seconds, ...(why !== undefined && { why }) }
+      if (why === undefined) log.node.info(fields, `conflict job ${outcome}`)
+      else log.node.warn(fields, `conflict job ${outcome}`)
     },
-    refusing(why) {
-      if (why === undefined) return log.store.warn('the disk takes writes again')
-      const { code, message, retryable } = why
+    refusing(error) {
+      if (error === undefined) return log.store.warn('the disk takes writes again')
+      const { code, message, retryable } = error
       const until = retryable ? 'refused until the disk takes them' : 'refused from now on'
       log.store.error({ code }, `writes are ${until}: ${message}`)
     },
@@ -184,8 +185,8 @@ export function observerOf({ log, metrics, tracing }: ObserverParts): Observer {
     },
     fault({ node, address, code, what }) {
       metrics.counter('peer_faults_total', { code })()
-      const level = levelOf(refused, `${node ?? address} ${code}`)
-      log.transport[level]({ peer: node, address, code }, `this node refused a peer: ${named(what)}`)
+      const level = levelOf(rejections, `${node ?? address} ${code}`)
+      log.transport[level]({ peer: node, address, code }, `this node refused a peer: ${withNodeNames(what)}`)
     },
     linkFailed(address, error) {
       const { code, message } = error
@@ -201,28 +202,28 @@ export function observerOf({ log, metrics, tracing }: ObserverParts): Observer {
 
 type Count = (by?: number) => void
 
-/** The deltas in each batch that is not committed yet. They are needed only for traces, and limited in number. */
-class Uncommitted {
+/** Tracks the deltas of uncommitted batches, up to a limit, in order to trace their commit. */
+class CommitTracer {
   readonly #tracing: Tracing
-  #waiting: { readonly batch: number; readonly dot: Traced }[] = []
+  #waiting: { readonly batch: number; readonly dot: TracedDot }[] = []
 
   constructor(tracing: Tracing) {
     this.#tracing = tracing
   }
 
-  add(batch: number, dot: Traced): void {
+  add(batch: number, dot: TracedDot): void {
     if (this.#waiting.length < limits.tracedDeltas) this.#waiting.push({ batch, dot })
   }
 
   committed({ batch, durability, fromMs, tookMs }: Commit): void {
-    const from = this.#waiting.findIndex((one) => one.batch > batch)
+    const from = this.#waiting.findIndex((pending) => pending.batch > batch)
     for (const { dot } of this.#waiting.splice(0, from < 0 ? this.#waiting.length : from)) {
       this.#tracing.span('commit', dot, fromMs, fromMs + tookMs, { 'skein.durability': durability })
     }
   }
 }
 
-function told(event: MachineEvent, log: Loggers, metrics: Metrics): void {
+function reportEvent(event: MachineEvent, log: Loggers, metrics: Metrics): void {
   const dropped = (what: string, count: number): void => metrics.counter('dropped_total', { what })(count)
   const integrity = (what: string): void => metrics.counter('integrity_events_total', { what })()
   switch (event.kind) {
@@ -237,9 +238,9 @@ function told(event: MachineEvent, log: Loggers, metrics: Metrics): void {
       return log.node.warn({ space: event.space, ...event.dot }, `a delta was applied without effect: ${event.why}`)
     case 'sync':
       integrity(event.event.kind)
-      return foundWrong(event.event, log)
+      return logSyncProblem(event.event, log)
     case 'session':
-      return sessionOver(event.report, log, metrics)
+      return reportSession(event.report, log, metrics)
     case 'dropped':
       dropped('deltas', event.dots.length)
       return log.sync.warn({ space: event.space, count: event.dots.length }, 'deltas waited for what nobody has')
@@ -274,19 +275,19 @@ function told(event: MachineEvent, log: Loggers, metrics: Metrics): void {
   }
 }
 
-function foundWrong(found: SyncEvent, log: Loggers): void {
-  const about = { space: found.space.name, peer: found.peer }
-  switch (found.kind) {
+function logSyncProblem(event: SyncEvent, log: Loggers): void {
+  const fields = { space: event.space.name, peer: event.peer }
+  switch (event.kind) {
     case 'integrity':
-      return log.sync.error({ ...about, keys: found.keys }, found.what)
+      return log.sync.error({ ...fields, keys: event.keys }, event.what)
     case 'fork': {
-      const said = found.settled ? 'a fork is settled' : 'two histories under one name'
-      return log.sync.error({ ...about, origin: found.origin, seq: found.seq }, said)
+      const message = event.settled ? 'a fork is settled' : 'two histories under one name'
+      return log.sync.error({ ...fields, origin: event.origin, seq: event.seq }, message)
     }
   }
 }
 
-function sessionOver(report: SessionReport, log: Loggers, metrics: Metrics): void {
+function reportSession(report: SessionReport, log: Loggers, metrics: Metrics): void {
   const { space, peer, step, outcome, deltasIn, deltasOut, cellsIn, cellsOut, bytesIn, bytesOut, tookMs } = report
   metrics.counter('sync_sessions_total', { step, outcome })()
   metrics.counter('sync_bytes_total', { direction: 'in' })(bytesIn)
@@ -298,35 +299,35 @@ function sessionOver(report: SessionReport, log: Loggers, metrics: Metrics): voi
 }
 
 /**
- * Logs and counts the events of transports. Strangers may connect as often as they like, and must not fill the disk
- * with log lines.
+ * Returns a listener that logs and counts transport events. Repeats are suppressed, because unauthenticated clients can
+ * connect at will and must not be able to fill the disk with log lines.
  */
-export function transportEventsIn(metrics: Metrics, log: Loggers): (event: TransportEvent) => void {
-  const refused = new Set<string>()
+export function transportEventReporter(metrics: Metrics, log: Loggers): (event: TransportEvent) => void {
+  const rejections = new Set<string>()
   let sinceMs = performance.now()
   return (event) => {
-    // Failed dials of this node are logged elsewhere, once for each address.
+    // This node's own failed dials are logged elsewhere, once per address.
     if (event.kind === 'refused' && event.direction === 'out') return
     const { remote, what } = event
     const code = event.kind === 'refused' ? event.reason : event.code
     // A peer that just disconnected, or a port scan, has sent nothing invalid.
     if (code !== 'gone' && code !== 'peer_lost') metrics.counter('peer_faults_total', { code })()
     const nowMs = performance.now()
-    if (nowMs - sinceMs >= toldAgainMs) {
-      refused.clear()
+    if (nowMs - sinceMs >= relogIntervalMs) {
+      rejections.clear()
       sinceMs = nowMs
     }
-    const isTold = event.kind === 'fault' || isNew(refused, `${remote} ${code}`)
-    log.transport[isTold ? 'info' : 'debug']({ remote, code }, what)
+    const isNoteworthy = event.kind === 'fault' || isFirstOccurrence(rejections, `${remote} ${code}`)
+    log.transport[isNoteworthy ? 'info' : 'debug']({ remote, code }, what)
   }
 }
 
-/** Registers gauges. They are computed only when the metrics are read. */
-export function gaugesOf(metrics: Metrics, node: SkeinNode): void {
+/** Registers the node's gauges, which are computed only on a scrape. */
+export function registerNodeGauges(metrics: Metrics, node: SkeinNode): void {
   const version = ownVersion()
   metrics.gauge('build_info', () => [[{ version }, 1]])
-  const total = (name: 'cells' | 'entries' | 'log_bytes' | 'waiting_room', of: (space: Space) => number): void =>
-    metrics.gauge(name, () => [[{}, node.replica.spaces.reduce((sum, space) => sum + of(space), 0)]])
+  const total = (name: 'cells' | 'entries' | 'log_bytes' | 'waiting_room', measure: (space: Space) => number): void =>
+    metrics.gauge(name, () => [[{}, node.replica.spaces.reduce((sum, space) => sum + measure(space), 0)]])
   const ageOf = (sinceMs: number | undefined): number => (sinceMs === undefined ? 0 : (node.now() - sinceMs) / 1000)
   total('cells', ({ tree }) => tree.root[4] ?? 0)
   total('entries', ({ entries }) => entries.count)
@@ -339,7 +340,7 @@ export function gaugesOf(metrics: Metrics, node: SkeinNode): void {
   })
   metrics.gauge('exclusive_waiting', () => (node.exclusive.arbiter ? [[{}, node.tasks.waitingForArbiter]] : []))
   metrics.gauge('links', () => [[{}, [...node.machine.links.peers].length]])
-  // Clock skews cannot be added up, so peers beyond the label limit are left out.
+  // Clock skews cannot be summed, so peers beyond the label limit are omitted.
   metrics.gauge('clock_skew_seconds', () =>
     [...node.machine.links.peers]
       .slice(0, limits.metricLabelValues)
@@ -355,11 +356,11 @@ export function gaugesOf(metrics: Metrics, node: SkeinNode): void {
   })
   metrics.gauge('questions_open', () => {
     const questions = node.conflicts.tally.questions()
-    return reasons.map((why) => [{ why }, questions.get(why)?.count ?? 0] as const)
+    return escalationReasons.map((why) => [{ why }, questions.get(why)?.count ?? 0] as const)
   })
   metrics.gauge('question_age_seconds', () => {
     const questions = node.conflicts.tally.questions()
-    return reasons.map((why) => [{ why }, ageOf(questions.get(why)?.sinceMs)] as const)
+    return escalationReasons.map((why) => [{ why }, ageOf(questions.get(why)?.sinceMs)] as const)
   })
   metrics.gauge('budget_available', () =>
     [...node.journal.all('budget')]
@@ -378,23 +379,23 @@ export function gaugesOf(metrics: Metrics, node: SkeinNode): void {
       Object.entries(drift).map(([name, count]) => [{ kind, class: name }, count] as const),
     ),
   )
-  // If several spaces have things of one kind, the space with the worst figures counts.
+  // If several spaces have resources of the same kind, report the worst value.
   const drift = (
     name: Extract<GaugeName, `drift_${string}`>,
     worst: (...values: number[]) => number,
-    of: (sweep: Sweep) => number,
+    measure: (sweep: Sweep) => number,
   ): void =>
     metrics.gauge(name, () => {
       const byKind = [...Map.groupBy(node.part(DriftWatch).sweeps(), ([kind]) => kind)]
       return byKind.slice(0, limits.metricLabelValues).map(([kind, sweeps]) => {
-        return [{ kind }, Math.max(0, worst(...sweeps.map(([, sweep]) => of(sweep))))] as const
+        return [{ kind }, Math.max(0, worst(...sweeps.map(([, sweep]) => measure(sweep))))] as const
       })
     })
   drift('drift_age_seconds', Math.max, ({ oldest }) => ageOf(oldest))
   drift('drift_sweep_age_seconds', Math.max, ({ at }) => ageOf(at))
   drift('drift_blind', Math.max, ({ failed }) => Object.keys(failed).length)
-  drift('drift_ready_ratio', Math.min, (sweep) => (node.now() - sweep.at > staleSweepMs ? 0 : readyPart(sweep)))
-  drift('drift_target_ratio', Math.min, ({ target = usualTarget }) => target)
+  drift('drift_ready_ratio', Math.min, (sweep) => (node.now() - sweep.at > staleSweepMs ? 0 : readyFraction(sweep)))
+  drift('drift_target_ratio', Math.min, ({ target = defaultTarget }) => target)
   metrics.gauge('task_breakers', () =>
     [...node.tasks.inUse.values()].flatMap((tasks) =>
       tasks.breakers('').map(({ name, state }) => [{ name, state }, 1] as const),
@@ -406,7 +407,7 @@ export function gaugesOf(metrics: Metrics, node: SkeinNode): void {
     ),
   )
   metrics.gauge('watchers', () => [[{}, node.watchers]])
-  // States without a member are 0 instead of missing, so that a node without any others can be compared with the fleet.
+  // Report 0 for states with no members, so that an isolated node can be compared with the rest of the fleet.
   metrics.gauge('members', () => {
     const states = Map.groupBy(node.machine.membership.members(), ({ state }) => state)
     return memberStates.map((state) => [{ state }, states.get(state)?.length ?? 0] as const)

@@ -1,16 +1,16 @@
 /**
- * Traces of single writes across all nodes. The spans of a delta (written, committed, sent, applied elsewhere) share one trace, although
- * no trace id is sent: it is a hash of the delta's dot, which every node knows. If a program writes within its own trace, the span of
- * the write links to that trace.
+ * Distributed traces of individual writes. The spans of a delta (write, commit, send, remote apply) share one trace
+ * although no trace id is transmitted: the id is a hash of the delta's dot, which every node knows. If an application
+ * writes within a trace of its own, the write span links to that trace.
  *
- * This uses only the OpenTelemetry API. To get traces, load an SDK with `NODE_OPTIONS=--import=...`. Without an SDK, `openTracing`
- * returns undefined, and tracing costs nothing.
+ * Only the OpenTelemetry API is used. To export traces, load an SDK with `NODE_OPTIONS=--import=...`. Without one,
+ * `openTracing` returns undefined and tracing costs nothing.
  */
 import { INVALID_TRACEID, ROOT_CONTEXT, SpanKind, TraceFlags, context, trace } from '@opentelemetry/api'
 import { hash128, lanes } from '../../../src/base/hash.ts'
 
 /** The dot that identifies a delta. */
-export interface Traced {
+export interface TracedDot {
   readonly space: string
   readonly origin: string
   readonly seq: number
@@ -23,7 +23,7 @@ export interface Tracing {
   /** Records a finished step. Times are wall-clock milliseconds. */
   span(
     step: Step,
-    delta: Traced,
+    delta: TracedDot,
     fromMs: number,
     toMs: number,
     attributes?: Readonly<Record<string, string | number | boolean>>,
@@ -67,8 +67,8 @@ export function openTracing(node: string): Tracing | undefined {
   }
 }
 
-/** The trace of a delta, and the id of a common parent span. The parent itself is never recorded. */
-export function traceOf({ space, origin, seq }: Traced): { readonly traceId: string; readonly spanId: string } {
+/** Derives a delta's trace id, and the id of a common parent span that is itself never recorded. */
+export function traceOf({ space, origin, seq }: TracedDot): { readonly traceId: string; readonly spanId: string } {
   const bytes = new TextEncoder().encode(JSON.stringify([space, origin, seq]))
   hash128(bytes, 0, bytes.length, 0x74726163, 0, 0, 0) // the seed "trac" separates these from other hashes
   const traceId = [...lanes].map((lane) => (lane >>> 0).toString(16).padStart(8, '0')).join('')

@@ -1,4 +1,4 @@
-/** The commands that run a node. The code behind them is loaded on demand, since it brings the whole node along. */
+/** Commands that run a node. Their implementations are loaded on demand, since they import the whole node. */
 import { dirOption, type Command } from '../command.ts'
 import { dirOf } from '../reach-node.ts'
 import { settingOptions } from '../settings.ts'

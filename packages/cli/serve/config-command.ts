@@ -1,8 +1,8 @@
-/** Shows the settings that a node would start with, and all mistakes in them. */
+/** Shows the settings with which a node would start, and any errors in them. */
 import { settingNames, showSetting } from '../config.ts'
 import type { Cell, Command } from '../command.ts'
 import { settingOptions } from '../settings.ts'
-import { lineOf, resolveSettings } from './resolve-settings.ts'
+import { formatConfigProblem, resolveSettings } from './resolve-settings.ts'
 
 export const configCheckCommand: Command = {
   name: 'config check',
@@ -20,14 +20,14 @@ export const configCheckCommand: Command = {
       value,
       source === 'default' ? { text: source, tone: 'dim' } : source,
     ])
-    const found = [
-      ...mistakes.map((mistake) => screen.paint('bad', `error    ${lineOf(mistake)}`)),
-      ...warnings.map((warning) => screen.paint('doubtful', `warning  ${lineOf(warning)}`)),
+    const problems = [
+      ...mistakes.map((mistake) => screen.paint('bad', `error    ${formatConfigProblem(mistake)}`)),
+      ...warnings.map((warning) => screen.paint('doubtful', `warning  ${formatConfigProblem(warning)}`)),
     ]
     return {
       data: { settings: values, mistakes, warnings },
       text: { columns: ['setting', 'value', 'from'], rows, none: '' },
-      note: found.join('\n'),
+      note: problems.join('\n'),
       yes: mistakes.length === 0,
     }
   },

@@ -1,52 +1,53 @@
 /**
- * Claude Code tells the costs of all repositories to one address of the host. Each repository has a node of its own, and one of them takes the costs
- * and passes them on to all. A node counts only those of its agents.
+ * The OTLP receiver for cost metrics. Claude Code reports the costs of all repositories to a single address on the
+ * host, but each repository has its own node. Whichever node binds the port forwards every report to all of them, and
+ * each counts only the costs of its own agents.
  */
 import { existsSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { limits } from '../../../src/base/limits.ts'
-import { socketPath, usualDir } from '../../../src/node/storage/data-dir.ts'
+import { socketPath, defaultDataDir } from '../../../src/node/storage/data-dir.ts'
 import { costPort, costRoute } from '../../repository/telemetry.ts'
 
-/** Another node may end, and leave the address free. */
-const tryAgainMs = 10_000
+/** Interval for retrying the bind, since the node that has the port may exit. */
+const bindRetryMs = 10_000
 
 function sockets(): readonly (string | undefined)[] {
-  const folder = `${usualDir()}-repositories`
+  const folder = `${defaultDataDir()}-repositories`
   const names = existsSync(folder) ? readdirSync(folder) : []
-  return [usualDir(), ...names.map((name) => join(folder, name, 'node'))].map((dir) => socketPath(dir))
+  return [defaultDataDir(), ...names.map((name) => join(folder, name, 'node'))].map((dir) => socketPath(dir))
 }
 
-export function openCostDoor(): void {
+export function startOtlpReceiver(): void {
   // An import evaluates all exports, among them a WebSocket client that costs 14 MB.
   const { createServer, request } = process.getBuiltinModule('node:http')
   const headers = { 'content-type': 'application/json' }
-  const server = createServer((asked, answer) => {
-    const { host = '', 'content-type': type, 'content-encoding': encoding = 'identity' } = asked.headers
-    if (host !== `127.0.0.1:${costPort}` || asked.url !== costRoute) return void answer.writeHead(403).end()
-    // A web page can send no JSON here. Nodes read gzip.
-    const isRead = type === headers['content-type'] && ['identity', 'gzip'].includes(encoding)
-    if (!isRead) return void answer.writeHead(415).end('send OTLP as JSON, plain or with gzip')
-    const parts: Buffer[] = []
+  const server = createServer((incoming, reply) => {
+    const { host = '', 'content-type': type, 'content-encoding': encoding = 'identity' } = incoming.headers
+    if (host !== `127.0.0.1:${costPort}` || incoming.url !== costRoute) return void reply.writeHead(403).end()
+    // Requiring JSON keeps web pages out, as they cannot send it cross-origin. Nodes decode gzip themselves.
+    const isSupported = type === headers['content-type'] && ['identity', 'gzip'].includes(encoding)
+    if (!isSupported) return void reply.writeHead(415).end('send OTLP as JSON, plain or with gzip')
+    const chunks: Buffer[] = []
     let size = 0
-    asked.on('data', (part: Buffer) => {
-      size += part.length
-      if (size > limits.httpBodyBytes) asked.destroy()
-      else parts.push(part)
+    incoming.on('data', (chunk: Buffer) => {
+      size += chunk.length
+      if (size > limits.httpBodyBytes) incoming.destroy()
+      else chunks.push(chunk)
     })
-    asked.on('error', () => undefined)
-    asked.on('end', () => {
+    incoming.on('error', () => undefined)
+    incoming.on('end', () => {
       for (const socket of sockets()) {
         if (socket === undefined) continue
         const encoded = { ...headers, 'content-encoding': encoding }
-        const told = request({ socketPath: socket, method: 'POST', path: costRoute, headers: encoded })
-        told.on('error', () => undefined).on('response', (response) => response.resume())
-        told.end(Buffer.concat(parts))
+        const forward = request({ socketPath: socket, method: 'POST', path: costRoute, headers: encoded })
+        forward.on('error', () => undefined).on('response', (response) => response.resume())
+        forward.end(Buffer.concat(chunks))
       }
-      answer.writeHead(200, headers).end('{}')
+      reply.writeHead(200, headers).end('{}')
     })
   })
   const listen = (): unknown => server.listen(costPort, '127.0.0.1').unref()
-  server.on('error', () => void setTimeout(listen, tryAgainMs).unref())
+  server.on('error', () => void setTimeout(listen, bindRetryMs).unref())
   listen()
 }

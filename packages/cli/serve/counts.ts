@@ -1,21 +1,21 @@
-/** Counts what HTTP answers, refuses and holds. */
+/** Metrics of the HTTP server: responses, rejections, and resources held per caller. */
 import type { Metrics } from '../observe/metrics.ts'
-import { trusted, type Caller } from '../../../src/service/access-rights.ts'
-import { healthOf, troubleKinds } from '../../health/health.ts'
+import { trustedCaller, type Caller } from '../../../src/service/access-rights.ts'
+import { healthOf, problemKinds } from '../../health/health.ts'
 import type { TokenStore } from '../../../src/service/tokens.ts'
-import type { AnsweredRequest, HttpServer, RefusedRequest } from '../../../src/service/http/http.ts'
+import type { CompletedRequest, HttpServer, RejectedRequest } from '../../../src/service/http/http.ts'
 
 /** Counts HTTP responses and measures their duration. */
-export function answersIn(metrics: Metrics): (answer: AnsweredRequest) => void {
+export function httpResponseRecorder(metrics: Metrics): (request: CompletedRequest) => void {
   return ({ method, route, status, seconds }) => {
     metrics.counter('http_requests_total', { method, route, status: String(status) })()
     if (seconds !== undefined) metrics.histogram('http_request_seconds', { route })(seconds)
   }
 }
 
-/** Counts HTTP requests that were refused before they reached a route. */
-export function refusalsIn(metrics: Metrics): (refusal: RefusedRequest) => void {
-  const counter = (at: RefusedRequest['at'], code: string) => metrics.counter('http_refusals_total', { at, code })
+/** Counts HTTP requests that were rejected before they reached a route. */
+export function httpRejectionRecorder(metrics: Metrics): (rejection: RejectedRequest) => void {
+  const counter = (at: RejectedRequest['at'], code: string) => metrics.counter('http_refusals_total', { at, code })
   counter('connection', 'rate_limited')
   counter('request', 'invalid_argument')
   for (const at of ['upgrade', 'stream'] as const) counter(at, 'unauthenticated')
@@ -23,24 +23,30 @@ export function refusalsIn(metrics: Metrics): (refusal: RefusedRequest) => void 
 }
 
 /** Counts the requests of each caller. */
-export function requestsIn(metrics: Metrics): (caller: Caller, requests: number) => void {
+export function callerRequestRecorder(metrics: Metrics): (caller: Caller, requests: number) => void {
   return ({ id, agent = '' }, requests) =>
     metrics.counter('http_caller_requests_total', { caller: id, agent })(requests)
 }
 
-/** Shows how many troubles of each kind need a person. */
-export function troublesIn(metrics: Metrics, http: HttpServer): void {
+/** Registers a gauge of the health problems that need an operator, by kind. */
+export function registerHealthGauge(metrics: Metrics, http: HttpServer): void {
   metrics.gauge('troubles', async () => {
-    const { troubles } = await healthOf(http.service, trusted('metrics'))
-    return troubleKinds.map((kind) => [{ kind }, troubles.filter((one) => one.kind === kind && !one.mends).length])
+    const { troubles } = await healthOf(http.service, trustedCaller('metrics'))
+    return problemKinds.map((kind) => [
+      { kind },
+      troubles.filter((problem) => problem.kind === kind && !problem.mends).length,
+    ])
   })
 }
 
-/** Shows what each caller holds. The largest values come first, because a metric has a limited number of labels. */
-export function holdingsIn(metrics: Metrics, http: HttpServer, tokens: TokenStore): void {
+/**
+ * Registers a gauge of the resources that each caller holds. The largest come first, because label cardinality is
+ * limited.
+ */
+export function registerCallerUsageGauge(metrics: Metrics, http: HttpServer, tokens: TokenStore): void {
   metrics.gauge('http_held', () => {
     const agents = new Map(tokens.list().map(({ id, agent }) => [`token:${id}`, agent]))
-    const held = http.held().toSorted((one, other) => other.count - one.count)
-    return held.map(({ what, caller, count }) => [{ what, caller, agent: agents.get(caller) ?? '' }, count])
+    const usage = http.held().toSorted((a, b) => b.count - a.count)
+    return usage.map(({ what, caller, count }) => [{ what, caller, agent: agents.get(caller) ?? '' }, count])
   })
 }

@@ -1,6 +1,7 @@
 /**
- * The node of a data directory as a process of its own. The first program that needs it starts it: see `packages/client/start-node.ts`. It runs like `skein up`,
- * writes its log into the directory, and ends some minutes after its last client. While tasks wait, it stays for a night.
+ * Runs the node of a data directory as a background process. The first client that needs it starts it; see
+ * `packages/client/start-node.ts`. It behaves like `skein up`, logs to a file in the directory, and exits some minutes
+ * after its last client leaves, or after 12 hours if tasks are pending.
  */
 import { copyFileSync, existsSync, rmSync, statSync, truncateSync, writeFileSync } from 'node:fs'
 import { buffer } from 'node:stream/consumers'
@@ -10,127 +11,135 @@ import type { SkeinError } from '../../../src/base/errors.ts'
 import { resolveConfig } from '../config.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
 import {
-  answers,
-  endingPath,
-  livingOwner,
+  isListening,
+  stopRequestPath,
+  liveOwner,
   logPath,
   noteOwner,
   socketPath,
   startingPath,
 } from '../../../src/node/storage/data-dir.ts'
-import type { Stay } from '../../../src/node/storage/data-dir.ts'
+import type { IdleTimeout } from '../../../src/node/storage/data-dir.ts'
 import { ownVersion } from '../../../src/node/version.ts'
 import { openLog } from '../observe/log.ts'
 import { optionHashes, type NodeToStart } from '../../client/start-node.ts'
 import { fleetKeyIn } from '../fleet-dir.ts'
-import { openCostDoor } from './cost-door.ts'
-import { start, stop, tendFleet, untilOver, type Running } from './up.ts'
+import { startOtlpReceiver } from './cost-door.ts'
+import { start, stop, runFleetMember, pollUntilStop, type RunningNode } from './up.ts'
 import { boundYoungObjects } from './young-objects.ts'
 
-/** Guesses: a person who reads an answer before the next prompt, a meal, and a night. */
-const usualStay: Stay = { ms: 10 * 60_000 }
-const issuesStay: Stay = { ms: 60 * 60_000, why: 'issues wait for agents' }
-const tasksStay: Stay = { ms: 12 * 60 * 60_000, why: 'tasks wait or run' }
-const checkMs = 250
-const countMs = 10_000
-/** A node that has been open for so long, and serves nobody, will not do so later. A guess. */
-const silentMs = 2_000
-const lockedMs = 30_000
-const mostLogBytes = 1_000_000
-const newKey = 'the fleet has a new key'
+/** Idle timeouts, sized for a user reading a reply before the next prompt, a meal break, and a night. Untuned. */
+const defaultIdleTimeout: IdleTimeout = { ms: 10 * 60_000 }
+const issuesIdleTimeout: IdleTimeout = { ms: 60 * 60_000, why: 'issues wait for agents' }
+const tasksIdleTimeout: IdleTimeout = { ms: 12 * 60 * 60_000, why: 'tasks wait or run' }
+const pollIntervalMs = 250
+const recountIntervalMs = 10_000
+/**
+ * A process that has had the directory open this long without serving clients is assumed never to serve any. Untuned.
+ */
+const serveGraceMs = 2_000
+const lockTimeoutMs = 30_000
+const maxLogBytes = 1_000_000
+const keyChangedReason = 'the fleet has a new key'
 
-const end = new AbortController()
-for (const signal of ['SIGTERM', 'SIGINT', 'SIGHUP'] as const) process.on(signal, () => end.abort())
-// A full disk under the log does not end the node.
+const shutdown = new AbortController()
+for (const signal of ['SIGTERM', 'SIGINT', 'SIGHUP'] as const) process.on(signal, () => shutdown.abort())
+// A failure to write the log, as on a full disk, must not terminate the node.
 for (const out of [process.stdout, process.stderr]) out.on('error', () => undefined)
 
-/** Issues are in the repository as well, and any agent that takes one starts the node again. */
-async function stayFor({ tasks }: SkeinNode): Promise<Stay> {
-  const counted = async (isCounted: (name: string) => boolean): Promise<number> => {
-    const counts = await Promise.all([...tasks.inUse.values()].map((one) => one.countsByKind(isCounted)))
+/**
+ * Chooses the idle timeout. Issues get a shorter one than other tasks: they are also stored in the repository, and any
+ * agent that takes one restarts the node.
+ */
+async function idleTimeoutFor({ tasks }: SkeinNode): Promise<IdleTimeout> {
+  const countPending = async (isCounted: (name: string) => boolean): Promise<number> => {
+    const counts = await Promise.all([...tasks.inUse.values()].map((spaceTasks) => spaceTasks.countsByKind(isCounted)))
     return counts.reduce((sum, { all }) => sum + all.ready + all.waiting + all.running, 0)
   }
-  if ((await counted((name) => name !== 'issue')) > 0) return tasksStay
-  return (await counted((name) => name === 'issue')) > 0 ? issuesStay : usualStay
+  if ((await countPending((name) => name !== 'issue')) > 0) return tasksIdleTimeout
+  return (await countPending((name) => name === 'issue')) > 0 ? issuesIdleTimeout : defaultIdleTimeout
 }
 
-/** Another process that has the directory open may begin to serve others, or end. */
-async function opened(dir: string, open: () => Promise<Running>): Promise<Running> {
-  for (const sinceMs = Date.now(); ; await sleep(checkMs)) {
+/**
+ * Opens the node, retrying while another process has the directory locked. That process may exit, or start serving
+ * clients, in which case this one exits.
+ */
+async function openWhenUnlocked(dir: string, open: () => Promise<RunningNode>): Promise<RunningNode> {
+  for (const sinceMs = Date.now(); ; await sleep(pollIntervalMs)) {
     try {
       return await open()
     } catch (error) {
       if ((error as SkeinError).code !== 'store_locked') throw error
-      if (await answers({ path: socketPath(dir) ?? '' })) {
+      if (await isListening({ path: socketPath(dir) ?? '' })) {
         rmSync(startingPath(dir), { force: true })
         process.exit(0)
       }
-      const { pid, since = '', http, startedBy, isOpening = false } = livingOwner(dir) ?? {}
-      const isSilent = pid !== undefined && http === undefined && startedBy === undefined && !isOpening
-      if (isSilent && Date.now() - Date.parse(since) > silentMs) {
+      const { pid, since = '', http, startedBy, isOpening = false } = liveOwner(dir) ?? {}
+      const isNotServing = pid !== undefined && http === undefined && startedBy === undefined && !isOpening
+      if (isNotServing && Date.now() - Date.parse(since) > serveGraceMs) {
         const advice = 'Let that program use `openOrConnect` in place of `openNode`, or name another directory'
         throw Object.assign(error as Error, {
           message: `${dir} is open in process ${pid}, which serves no others. ${advice}`,
         })
       }
-      if (Date.now() - sinceMs > lockedMs) throw error
+      if (Date.now() - sinceMs > lockTimeoutMs) throw error
     }
   }
 }
 
-/** Returns true if it has to open anew, with another fleet key. */
-async function run(asked: NodeToStart, starter: string | undefined): Promise<boolean> {
-  const { dir, port, idleMs, repository, ...options } = asked
-  // Its starter has made it, and it may have been removed since.
+/** Runs the node until it should stop. Returns true if it must be reopened with a new fleet key. */
+async function run(request: NodeToStart, starter: string | undefined): Promise<boolean> {
+  const { dir, port, idleMs, repository, ...options } = request
+  // The process that started this one created the directory, but it may have been removed since.
   if (!existsSync(dir)) process.exit()
-  rmSync(endingPath(dir), { force: true })
+  rmSync(stopRequestPath(dir), { force: true })
   const { config } = resolveConfig({})
   const log = openLog({ levels: config.log, pretty: true, colour: false, sink: process.stderr })
-  const isTaken = port !== undefined && (await answers({ host: '127.0.0.1', port }))
+  const isTaken = port !== undefined && (await isListening({ host: '127.0.0.1', port }))
   const http = port === undefined ? undefined : { host: '127.0.0.1', port: isTaken ? 0 : port }
   const fleetKey = repository && fleetKeyIn(dir)
-  const own = fleetKey === undefined ? options : { ...options, fleetKey }
-  const note = { startedBy: ownVersion(), ...(starter && { starter }), options: optionHashes(asked) }
-  const running = await opened(dir, () =>
-    start({ ...config, dir, http, listen: undefined }, [], 'refuse', log, own, note),
+  const nodeOptions = fleetKey === undefined ? options : { ...options, fleetKey }
+  const note = { startedBy: ownVersion(), ...(starter && { starter }), options: optionHashes(request) }
+  const running = await openWhenUnlocked(dir, () =>
+    start({ ...config, dir, http, listen: undefined }, [], 'refuse', log, nodeOptions, note),
   )
   const { node, http: server } = running
   rmSync(startingPath(dir), { force: true })
   log.node.info({ dir, http: server?.url, listen: running.listen }, 'ready')
   const clone = process.cwd()
-  const over = new AbortController()
-  if (repository !== undefined) tendFleet(node, dir, repository, over.signal)
-  const fixedStay = idleMs === undefined ? undefined : { ms: idleMs }
-  let stay: Stay | undefined
-  let countedMs = 0
-  const why = await untilOver(end.signal, checkMs, async () => {
-    // Nothing can be kept there any more.
+  const stopped = new AbortController()
+  if (repository !== undefined) runFleetMember(node, dir, repository, stopped.signal)
+  const fixedIdleTimeout = idleMs === undefined ? undefined : { ms: idleMs }
+  let idleTimeout: IdleTimeout | undefined
+  let nextCountMs = 0
+  const stopReason = await pollUntilStop(shutdown.signal, pollIntervalMs, async () => {
+    // The data directory is gone, so nothing can be persisted.
     if (!existsSync(dir)) process.exit()
-    if (existsSync(endingPath(dir))) return 'it was told to end'
+    if (existsSync(stopRequestPath(dir))) return 'it was told to end'
     if (!existsSync(clone)) return 'its clone is gone'
     if (node.failure !== undefined) return node.failure.message
-    if (repository !== undefined && fleetKeyIn(dir) !== fleetKey) return newKey
-    if (performance.now() > countedMs) {
-      countedMs = performance.now() + countMs
-      const before = stay
-      stay = fixedStay ?? (await stayFor(node))
-      const owner = livingOwner(dir)
-      if (stay !== before && owner !== undefined) noteOwner(dir, { ...owner, stays: stay })
-      boundLog(logPath(dir))
+    if (repository !== undefined && fleetKeyIn(dir) !== fleetKey) return keyChangedReason
+    if (performance.now() > nextCountMs) {
+      nextCountMs = performance.now() + recountIntervalMs
+      const before = idleTimeout
+      idleTimeout = fixedIdleTimeout ?? (await idleTimeoutFor(node))
+      const owner = liveOwner(dir)
+      if (idleTimeout !== before && owner !== undefined) noteOwner(dir, { ...owner, stays: idleTimeout })
+      rotateLog(logPath(dir))
     }
-    return (server?.idleMs() ?? 0) < (stay?.ms ?? 0) ? undefined : 'nobody has used it for a while'
+    return (server?.idleMs() ?? 0) < (idleTimeout?.ms ?? 0) ? undefined : 'nobody has used it for a while'
   })
-  log.node.info(why ?? 'it was told to end')
-  // Clients wait for this process, and start no other one.
-  if (why === newKey) writeFileSync(startingPath(dir), '')
-  over.abort()
+  log.node.info(stopReason ?? 'it was told to end')
+  // The marker makes clients wait for this process instead of starting another.
+  if (stopReason === keyChangedReason) writeFileSync(startingPath(dir), '')
+  stopped.abort()
   await stop(running)
-  return why === newKey
+  return stopReason === keyChangedReason
 }
 
-/** The last two parts of the log stay. */
-function boundLog(path: string): void {
-  if ((statSync(path, { throwIfNoEntry: false })?.size ?? 0) < mostLogBytes) return
+/** Rotates the log when it reaches the size limit, keeping one previous file. */
+function rotateLog(path: string): void {
+  if ((statSync(path, { throwIfNoEntry: false })?.size ?? 0) < maxLogBytes) return
   copyFileSync(path, `${path}.1`)
   truncateSync(path)
 }
@@ -139,13 +148,13 @@ const [, , dir = '', starter] = process.argv
 try {
   const node = deserialize(await buffer(process.stdin)) as NodeToStart
   boundYoungObjects()
-  if (node.port !== undefined) openCostDoor()
+  if (node.port !== undefined) startOtlpReceiver()
   while (await run(node, starter));
   process.exit(0)
 } catch (error) {
   process.stderr.write(`${(error as Error).stack}\n`)
   const { code = 'store_failed', message, details = {} } = error as Partial<SkeinError> & Error
-  // The file has room for it, also on a full disk.
+  // The file is preallocated, so this write succeeds even on a full disk.
   if (existsSync(startingPath(dir)))
     writeFileSync(startingPath(dir), JSON.stringify({ code, message, details }), { flag: 'r+' })
   process.exit(1)

@@ -1,18 +1,18 @@
-/** All settings that a node starts with, from flags, environment and files, and the mistakes in them. */
+/** Resolves and validates a node's settings from flags, the environment and files. */
 import { resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { RegisteredRules, type CustomRule } from '../../../src/node/conflicts/custom-rules.ts'
 import { flagOf, resolveConfig, settingNames } from '../config.ts'
-import type { ConfigValues, Mistake, Resolved, SettingName } from '../config.ts'
+import type { ConfigValues, ConfigProblem, ResolvedConfig, SettingName } from '../config.ts'
 import type { Certificates } from '../certificates.ts'
 import type { Call } from '../command.ts'
-import { isOpenTo, isSecret, readTextFile } from '../files.ts'
+import { hasModeBits, hasSecretPermissions, readTextFile } from '../files.ts'
 import { dirOf } from '../reach-node.ts'
 import { configPath, readConfig } from '../settings.ts'
 
-interface ResolvedSettings extends Resolved {
+interface ResolvedSettings extends ResolvedConfig {
   readonly customRules: readonly CustomRule[]
-  /** The file whose section `agents` a keeper is to follow. */
+  /** The configuration file, if it has an `agents` section for the controller. */
   readonly agentsFile?: string
 }
 
@@ -29,58 +29,58 @@ export async function resolveSettings(call: Call): Promise<ResolvedSettings> {
     flags,
     environment: call.environment,
     ...(file !== undefined && { file }),
-    readKeyFile: (file) => ({ text: readTextFile(file), isPrivate: isSecret(file) }),
+    readKeyFile: (file) => ({ text: readTextFile(file), isPrivate: hasSecretPermissions(file) }),
   })
   const { config, sources, mistakes, warnings } = resolved
-  const at = (what: string): Mistake => ({ setting: 'customRules', source: sources.customRules, what })
+  const ruleProblem = (what: string): ConfigProblem => ({ setting: 'customRules', source: sources.customRules, what })
   let customRules: readonly CustomRule[] = []
-  const wrong: Mistake[] = []
-  const refused: Mistake[] = []
+  const extraErrors: ConfigProblem[] = []
+  const extraWarnings: ConfigProblem[] = []
   for (const file of config.customRules) {
     try {
       // Throws if two files define the same rule name and version.
-      const all = [...customRules, ...(await rulesIn(file))]
+      const all = [...customRules, ...(await importRules(file))]
       void new RegisteredRules(all)
       customRules = all
     } catch (error) {
-      wrong.push(at(`${file}: ${error instanceof Error ? error.message : String(error)}`))
+      extraErrors.push(ruleProblem(`${file}: ${error instanceof Error ? error.message : String(error)}`))
     }
   }
   if (file?.agents !== undefined) {
     const { formerOptions, settingsIn } = await import('../../agents/keeper/settings.ts')
     try {
       const former = formerOptions(settingsIn(file.agents))
-      refused.push(...former.map((what) => ({ setting: undefined, source: file.path, what })))
+      extraWarnings.push(...former.map((what) => ({ setting: undefined, source: file.path, what })))
     } catch (error) {
-      wrong.push({ setting: undefined, source: file.path, what: (error as Error).message })
+      extraErrors.push({ setting: undefined, source: file.path, what: (error as Error).message })
     }
   }
-  const open = config.customRules.filter((file) => isOpenTo(0o022, file))
+  const writableRuleFiles = config.customRules.filter((file) => hasModeBits(0o022, file))
   for (const [setting, files] of certificateFiles(config)) {
     const { certificatesIn, outOfDate } = await import('../certificates.ts')
-    const found = (what: string): Mistake => ({ setting, source: sources[setting], what })
+    const problem = (what: string): ConfigProblem => ({ setting, source: sources[setting], what })
     try {
-      const why = outOfDate(files.cert, certificatesIn(files))
-      if (why !== undefined) refused.push(found(why))
+      const warning = outOfDate(files.cert, certificatesIn(files))
+      if (warning !== undefined) extraWarnings.push(problem(warning))
     } catch (error) {
-      wrong.push(found((error as Error).message))
+      extraErrors.push(problem((error as Error).message))
     }
   }
   const { arbiterKeyFile } = config
-  if (arbiterKeyFile !== undefined && !isSecret(arbiterKeyFile)) {
+  if (arbiterKeyFile !== undefined && !hasSecretPermissions(arbiterKeyFile)) {
     const what = `others on this host can read ${arbiterKeyFile}: chmod 600 it`
-    refused.push({ setting: 'arbiterKeyFile', source: sources.arbiterKeyFile, what })
+    extraWarnings.push({ setting: 'arbiterKeyFile', source: sources.arbiterKeyFile, what })
   }
   return {
     ...resolved,
     ...(file?.agents !== undefined && { agentsFile: file.path }),
     config: sources.dir === 'default' ? { ...config, dir: dirOf(call) } : config,
     customRules,
-    mistakes: [...mistakes, ...wrong],
+    mistakes: [...mistakes, ...extraErrors],
     warnings: [
       ...warnings,
-      ...refused,
-      ...open.map((file) => at(`others on this host can write ${file}, which runs as this node`)),
+      ...extraWarnings,
+      ...writableRuleFiles.map((file) => ruleProblem(`others on this host can write ${file}, which runs as this node`)),
     ],
   }
 }
@@ -94,13 +94,13 @@ function certificateFiles({ tlsCert, tlsKey, tlsCa, httpCert, httpKey }: ConfigV
   return all.filter(([, { cert, ca }]) => (cert ?? ca) !== undefined)
 }
 
-/** The rule functions of a module. Loading the module runs its code. */
-async function rulesIn(file: string): Promise<readonly CustomRule[]> {
+/** Imports the custom rules of a module, which executes its code. */
+async function importRules(file: string): Promise<readonly CustomRule[]> {
   const { customRules } = (await import(pathToFileURL(resolve(file)).href)) as { readonly customRules?: unknown }
   if (!Array.isArray(customRules)) throw new TypeError('it exports no array named customRules')
   return customRules as readonly CustomRule[]
 }
 
-export function lineOf({ source, what }: Mistake): string {
+export function formatConfigProblem({ source, what }: ConfigProblem): string {
   return `${source}: ${what}`
 }

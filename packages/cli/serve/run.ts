@@ -1,4 +1,4 @@
-/** Runs a program with a node of its own, which lives as long as the program. */
+/** `skein run`: runs a command with a dedicated node that lives as long as the command does. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -7,43 +7,46 @@ import { join } from 'node:path'
 import { SkeinError } from '../../../src/base/errors.ts'
 import type { ConfigValues } from '../config.ts'
 import { openLog } from '../observe/log.ts'
-import { OutOfReach, UsageError, type Call } from '../command.ts'
-import { lineOf, resolveSettings } from './resolve-settings.ts'
+import { UnreachableError, UsageError, type Call } from '../command.ts'
+import { formatConfigProblem, resolveSettings } from './resolve-settings.ts'
 import { start, stop } from './up.ts'
 
-/** How long to wait for other members before the program begins, and after it ended. A guess: a job that cannot reach them should fail soon. */
-const syncedMs = 60_000
+/**
+ * Timeout for syncing with other members, before the command starts and after it exits. Untuned; a job that cannot
+ * reach them should fail quickly.
+ */
+const syncTimeoutMs = 60_000
 
 export async function run(call: Call): Promise<undefined> {
-  const { config: given, customRules, mistakes, sources } = await resolveSettings(call)
-  if (mistakes.length > 0) throw new UsageError(mistakes.map(lineOf).join('\n'))
+  const { config: configured, customRules, mistakes, sources } = await resolveSettings(call)
+  if (mistakes.length > 0) throw new UsageError(mistakes.map(formatConfigProblem).join('\n'))
   const isDefault = (name: keyof ConfigValues): boolean => sources[name] === 'default'
-  // The directory of a node in memory has its socket, and the tokens that the program creates.
+  // Even an in-memory node needs a directory for its socket and for any tokens that the command creates.
   const temporary = isDefault('dir') ? mkdtempSync(join(tmpdir(), 'skein-')) : undefined
   const config: ConfigValues = {
-    ...given,
-    dir: temporary ?? given.dir,
+    ...configured,
+    dir: temporary ?? configured.dir,
     ...(isDefault('listen') && { listen: undefined }),
     ...(isDefault('http') && { http: { host: '127.0.0.1', port: 0 } }),
     ...(isDefault('log') && { log: { all: 'warn', parts: {} } }),
   }
   const log = openLog({ levels: config.log, pretty: process.stderr.isTTY, colour: false, sink: process.stderr })
-  const hasOthers = config.bucket !== undefined || config.join.length > 0
+  const hasPeers = config.bucket !== undefined || config.join.length > 0
   let code: number
   try {
     const running = await start(config, customRules, 'refuse', log, {
       ...(temporary !== undefined && { memory: true, durability: 'memory' }),
-      ...(hasOthers && { synced: syncedMs }),
+      ...(hasPeers && { synced: syncTimeoutMs }),
     })
     try {
-      code = await ended(call, running.http?.url ?? '')
-      if (hasOthers) await running.node.synced({ timeoutMs: syncedMs })
+      code = await runChild(call, running.http?.url ?? '')
+      if (hasPeers) await running.node.synced({ timeoutMs: syncTimeoutMs })
     } finally {
       await stop(running)
     }
   } catch (error) {
     if (!(error instanceof SkeinError)) throw error
-    throw new OutOfReach(error.code, error.message, error.hint)
+    throw new UnreachableError(error.code, error.message, error.hint)
   } finally {
     if (temporary !== undefined) rmSync(temporary, { recursive: true, force: true })
   }
@@ -51,8 +54,8 @@ export async function run(call: Call): Promise<undefined> {
 }
 
 /**
- * Programs read a backslash as itself, except before a quote. The shell reads a quote otherwise than they do, so a caret takes the meaning
- * from each sign of an argument.
+ * Quotes a command line for Windows. Programs treat a backslash literally except before a quote. The shell parses
+ * quotes differently, so every metacharacter in an argument is also escaped with a caret.
  */
 export function commandOnWindows([program = '', ...rest]: readonly string[]): string {
   const quoted = (word: string): string =>
@@ -60,19 +63,19 @@ export function commandOnWindows([program = '', ...rest]: readonly string[]): st
   return [quoted(program), ...rest.map((word) => quoted(word).replaceAll(/[()%!^"<>&|]/g, '^$&'))].join(' ')
 }
 
-/** The exit code of the program, as a shell reports it. */
-async function ended({ args, stop: signal }: Call, node: string): Promise<number> {
+/** Runs the command and returns its exit code as a shell would report it. */
+async function runChild({ args, stop: signal }: Call, node: string): Promise<number> {
   const [program = '', ...rest] = args
   const options = { stdio: 'inherit', env: { ...process.env, SKEIN_NODE: node } } as const
   const isWindows = process.platform === 'win32'
   // Windows finds scripts such as npm.cmd only through its shell.
   const child = isWindows ? spawn(commandOnWindows(args), { ...options, shell: true }) : spawn(program, rest, options)
-  // On Windows, the program gets Ctrl-C as well, and `kill` would not let it end in order.
+  // On Windows the child receives Ctrl-C too, and `kill` would prevent it from shutting down gracefully.
   signal.addEventListener('abort', () => isWindows || child.kill())
-  const [code, by] = (await once(child, 'close').catch((error: NodeJS.ErrnoException) => {
+  const [code, exitSignal] = (await once(child, 'close').catch((error: NodeJS.ErrnoException) => {
     throw new UsageError(
       `${program} cannot be started: ${error.code === 'ENOENT' ? 'there is no such program' : error.message}`,
     )
   })) as [number | null, NodeJS.Signals | null]
-  return code ?? 128 + (by === null ? 0 : constants.signals[by])
+  return code ?? 128 + (exitSignal === null ? 0 : constants.signals[exitSignal])
 }

@@ -1,4 +1,7 @@
-/** The screens. A new one is a file and a line here. The first one comes with the page, the others when they are opened. */
+/**
+ * The registry of screens. To add one, add a file and a line here. The start screen is bundled with the page; the
+ * others load on demand.
+ */
 import type { ComponentType } from 'preact'
 import { NowScreen } from './now.ts'
 

@@ -1,42 +1,49 @@
-/** The record of this node, from its newest line on. */
+/** Loads the node's audit log, newest line first. */
 import { useRef, useState } from 'preact/hooks'
-import type { AnswerOf } from '../../../src/service/calls.ts'
-import type { ToldLine } from '../../../src/service/conflict-service.ts'
-import { askNode } from '../live.ts'
+import type { ResponseOf } from '../../../src/service/calls.ts'
+import type { RenderedAuditLine } from '../../../src/service/conflict-service.ts'
+import { queryNode } from '../live.ts'
 import { useLoaded, type Loaded } from '../loaded.ts'
 
-type Page = Pick<AnswerOf<'audit'>, 'lines' | 'before'>
+type Page = Pick<ResponseOf<'audit'>, 'lines' | 'before'>
 
-const pageLines = 100
-/** Pages that are read for a page of wanted lines. A guess: an answer within a second. */
-const mostPages = 20
+const pageSize = 100
+/** Maximum number of pages scanned to fill one page of matching lines. Untuned; aims at a response within a second. */
+const maxScannedPages = 20
 
-interface Recorded extends Loaded<readonly ToldLine[]> {
-  /** Undefined if the first line is there. */
+interface AuditLines extends Loaded<readonly RenderedAuditLine[]> {
+  /** Loads older lines. Undefined once the start of the log is reached. */
   readonly older: (() => void) | undefined
 }
 
-/** Reads until there is a page of wanted lines, if they are not too rare. `name` names what is wanted. */
-export function useLines(name: string, isWanted: (line: ToldLine) => boolean): Recorded {
+/**
+ * Scans the log until it has a page of matching lines or reaches the scan limit. `name` identifies the filter in the
+ * cache key.
+ */
+export function useAuditLines(name: string, matches: (line: RenderedAuditLine) => boolean): AuditLines {
   const [pages, setPages] = useState(1)
   const read = async (): Promise<Page> => {
-    let lines: readonly ToldLine[] = []
+    let lines: readonly RenderedAuditLine[] = []
     let before: number | undefined = 0
-    for (let at = 0; before !== undefined && lines.length < pages * pageLines && at < pages * mostPages; at++) {
-      const page: Page = await askNode('audit', { before, limit: pageLines })
-      lines = [...lines, ...page.lines.filter(isWanted)]
+    for (
+      let scanned = 0;
+      before !== undefined && lines.length < pages * pageSize && scanned < pages * maxScannedPages;
+      scanned++
+    ) {
+      const page: Page = await queryNode('audit', { before, limit: pageSize })
+      lines = [...lines, ...page.lines.filter(matches)]
       before = page.before
     }
     return { lines, ...(before !== undefined && { before }) }
   }
   const { value, problem } = useLoaded(`audit ${name} ${pages}`, read, { after: [{ do: 'watchConflicts' }] })
-  // Older lines are added below those that are shown.
+  // Keep showing the current lines while older ones load.
   const last = useRef<Page>(undefined)
   last.current = value ?? last.current
-  const shown = last.current
+  const current = last.current
   return {
-    ...(shown && { value: shown.lines }),
+    ...(current && { value: current.lines }),
     ...(problem && { problem }),
-    older: shown?.before === undefined ? undefined : () => setPages(pages + 1),
+    older: current?.before === undefined ? undefined : () => setPages(pages + 1),
   }
 }

@@ -1,34 +1,38 @@
-/** Audit: what this node recorded about conflicts and things outside, and the proof that nobody changed it. */
+/**
+ * The audit screen: what this node recorded about conflicts and external resources, and the verification that the log
+ * is unaltered.
+ */
 import type { VNode } from 'preact'
 import type { AuditReport } from '../../../src/conflicts/record/audit.ts'
-import type { ToldLine } from '../../../src/service/conflict-service.ts'
+import type { RenderedAuditLine } from '../../../src/service/conflict-service.ts'
 import { html } from '../html.ts'
 import { useKeys } from '../keys.ts'
-import { useAnswer } from '../loaded.ts'
-import { Answered, Empty, Failure, Heading, TerminalCommand, Time, count, thead, timeText } from '../parts.ts'
+import { useQuery } from '../loaded.ts'
+import { QueryResult, Empty, Failure, Heading, TerminalCommand, Time, count, thead, timeText } from '../parts.ts'
 import { route, to } from '../route.ts'
-import { useLines } from './audit-lines.ts'
+import { useAuditLines } from './audit-lines.ts'
 
-const isPolicy = ({ agent }: ToldLine): boolean => agent.startsWith('policy:') || agent.startsWith('resolver:')
+const isPolicy = ({ agent }: RenderedAuditLine): boolean => agent.startsWith('policy:') || agent.startsWith('resolver:')
 
-const filters: Readonly<Record<string, { readonly says: string; readonly has: (line: ToldLine) => boolean }>> = {
-  all: { says: 'Everything', has: () => true },
-  decisions: { says: 'Decisions', has: ({ what }) => what === 'settled' || what === 'decided' },
-  agents: { says: 'By people and agents', has: (line) => line.agent !== 'skein' && !isPolicy(line) },
-  policies: { says: 'By policies', has: isPolicy },
-  outside: { says: 'Done outside', has: ({ what }) => ['compensated', 'repaired', 'effect'].includes(what) },
-}
+const filters: Readonly<Record<string, { readonly says: string; readonly has: (line: RenderedAuditLine) => boolean }>> =
+  {
+    all: { says: 'Everything', has: () => true },
+    decisions: { says: 'Decisions', has: ({ what }) => what === 'settled' || what === 'decided' },
+    agents: { says: 'By people and agents', has: (line) => line.agent !== 'skein' && !isPolicy(line) },
+    policies: { says: 'By policies', has: isPolicy },
+    outside: { says: 'Done outside', has: ({ what }) => ['compensated', 'repaired', 'effect'].includes(what) },
+  }
 
 export function AuditScreen(): VNode {
   const chosen = route.value.query['show'] ?? 'all'
   const name = Object.hasOwn(filters, chosen) ? chosen : 'all'
-  const proof = useAnswer('verifyAudit')
+  const proof = useQuery('verifyAudit')
   useKeys({ v: { says: 'check the record again', press: proof.again } })
-  return html`<${Answered} from=${proof}>
-      ${(found: AuditReport) =>
+  return html`<${QueryResult} from=${proof}>
+      ${(report: AuditReport) =>
         html`<${Heading}
-          title=${titleOf(found)}
-          mark=${found.isIntact ? undefined : 'danger'}
+          title=${titleOf(report)}
+          mark=${report.isIntact ? undefined : 'danger'}
           says=${html`What this node found, decided and did. Checked at ${timeText(proof.atMs ?? 0)}.`}
         >
           <div class="ends">
@@ -38,15 +42,15 @@ export function AuditScreen(): VNode {
     <//>
     <nav class="tabs" aria-label="Lines">
       ${Object.entries(filters).map(
-        ([one, { says }]) =>
+        ([filterName, { says }]) =>
           html`<a
-            href=${to(['audit'], { show: one === 'all' ? undefined : one })}
-            aria-current=${one === name ? 'true' : undefined}
+            href=${to(['audit'], { show: filterName === 'all' ? undefined : filterName })}
+            aria-current=${filterName === name ? 'true' : undefined}
             >${says}</a
           >`,
       )}
     </nav>
-    ${proof.problem?.code !== 'forbidden' && html`<${Recorded} key=${name} name=${name} />`}
+    ${proof.problem?.code !== 'forbidden' && html`<${FilteredLines} key=${name} name=${name} />`}
     ${proof.value && proof.value.lines > 0 && html`<${LastHash} hash=${proof.value.last} />`}
     <p class="under"><${TerminalCommand} words=${['skein', 'verify', '--audit']} /></p>`
 }
@@ -57,8 +61,8 @@ function titleOf({ isIntact, lines, broken }: AuditReport): string {
   return `${count(lines, 'entry', 'entries')}, unaltered`
 }
 
-function Recorded({ name }: { readonly name: string }): VNode {
-  const { value, problem, older } = useLines(name, filters[name]?.has ?? (() => true))
+function FilteredLines({ name }: { readonly name: string }): VNode {
+  const { value, problem, older } = useAuditLines(name, filters[name]?.has ?? (() => true))
   const none = older === undefined ? 'No such lines' : 'No such lines among the newest ones'
   return html`${problem && html`<${Failure} problem=${problem} />`}
   ${value && (value.length === 0 ? html`<${Empty} title=${none} />` : html`<${Lines} lines=${value} />`)}
@@ -71,8 +75,8 @@ function LastHash({ hash }: { readonly hash: string }): VNode {
     <p class="under"><${TerminalCommand} words=${[hash]} label="" /></p>`
 }
 
-/** The subject is a link, if it has a page. */
-function Says({ of: { says, subject, space, id, rule, what } }: { readonly of: ToldLine }): VNode {
+/** Renders a line's message, linking its subject to the subject's page. */
+function LineMessage({ of: { says, subject, space, id, rule, what } }: { readonly of: RenderedAuditLine }): VNode {
   const at = says.indexOf(subject)
   const href =
     rule !== ''
@@ -86,7 +90,7 @@ function Says({ of: { says, subject, space, id, rule, what } }: { readonly of: T
   >`
 }
 
-function Lines({ lines }: { readonly lines: readonly ToldLine[] }): VNode {
+function Lines({ lines }: { readonly lines: readonly RenderedAuditLine[] }): VNode {
   return html`<table class="list stack">
     ${thead('When', 'What', 'Space', 'Reason')}
     <tbody>
@@ -96,7 +100,7 @@ function Lines({ lines }: { readonly lines: readonly ToldLine[] }): VNode {
             <td class="faint"><${Time} at=${line.at} /></td>
             <td class="full">
               <span class=${line.agent === 'skein' || isPolicy(line) ? 'soft' : 'strong'}>${line.agent}</span>${' '}
-              <${Says} of=${line} />
+              <${LineMessage} of=${line} />
             </td>
             <td class="soft">${line.space}</td>
             <td class="soft full">${line.reason && line.agent !== 'skein' && `“${line.reason}”`}</td>

@@ -1,14 +1,14 @@
-/** A budget: its course, the agents that spend it, the tasks that wait, the nodes that may spend it, and how to grant more. */
+/** The screen of one budget: its history, spenders, waiting tasks and rights holders, and a form to grant more. */
 import type { VNode } from 'preact'
 import { useState } from 'preact/hooks'
-import { budgetPage, timesUsual, type Budget } from '../../../src/service/words/budgets.ts'
+import { budgetPage, spendingAnomaly, type Budget } from '../../../src/service/words/budgets.ts'
 import { Confirm } from '../confirm.ts'
-import { Line, Then, Ways, type Way } from '../form.ts'
+import { TextField, Consequences, RadioOptions, type RadioOption } from '../form.ts'
 import { html } from '../html.ts'
 import { useKeys } from '../keys.ts'
-import { useAnswer } from '../loaded.ts'
-import { mayI } from '../name.ts'
-import { Answered, count } from '../parts.ts'
+import { useQuery } from '../loaded.ts'
+import { isUserPermitted } from '../name.ts'
+import { QueryResult, count } from '../parts.ts'
 import { go, to } from '../route.ts'
 import { PageView, amountText } from '../told.ts'
 
@@ -16,17 +16,17 @@ const everyMs = 15_000
 
 export function BudgetScreen({ space, name }: { readonly space: string; readonly name: string }): VNode {
   const after = [{ do: 'watch', space, key: name }]
-  const found = useAnswer('budget', { space, key: name }, { everyMs, after })
+  const loaded = useQuery('budget', { space, key: name }, { everyMs, after })
   useKeys({ Escape: { says: 'back to all budgets', press: () => go(to(['budgets'])) } })
   return html`<nav class="crumb" aria-label="Path">
       <a href=${to(['budgets'])}>Budgets</a> <span class="faint">/</span> ${space}
     </nav>
-    <${Answered} from=${found}>
+    <${QueryResult} from=${loaded}>
       ${(budget: Budget) =>
         html`<${PageView}
           of=${budgetPage(budget)}
           command=${['skein', 'budget', space, name]}
-          aside=${mayI('write') && html`<${Grant} of=${budget} done=${found.again} />`}
+          aside=${isUserPermitted('write') && html`<${Grant} of=${budget} done=${loaded.again} />`}
         />`}
     <//>`
 }
@@ -40,54 +40,56 @@ function Grant({ of: budget, done }: { readonly of: Budget; readonly done: () =>
   ]
   const [chosen, setChosen] = useState('')
   const [text, setText] = useState('')
-  // Another grant begins with an empty form.
-  const [turn, setTurn] = useState(0)
-  const own = offers.length
-  const amount = chosen === '' ? 0 : chosen === String(own) ? Number(text) : Number(chosen.split(' ')[1])
+  // Used as a key, to reset the form after each grant.
+  const [formKey, setFormKey] = useState(0)
+  const customIndex = offers.length
+  const amount = chosen === '' ? 0 : chosen === String(customIndex) ? Number(text) : Number(chosen.split(' ')[1])
   const isReady = Number.isSafeInteger(amount) && amount > 0
-  // The offers change with the rate. A choice is for the amount that was shown.
-  const nameOf = (at: number): string => (at === own ? String(own) : `${at} ${offers[at]?.[0]}`)
-  const choose = (at: number): void => {
-    setChosen(nameOf(at))
-    if (at === own) document.querySelector<HTMLElement>('#amount')?.focus()
+  // The suggested amounts change with the burn rate, so a selection includes the amount that was displayed.
+  const nameOf = (index: number): string =>
+    index === customIndex ? String(customIndex) : `${index} ${offers[index]?.[0]}`
+  const choose = (index: number): void => {
+    setChosen(nameOf(index))
+    if (index === customIndex) document.querySelector<HTMLElement>('#amount')?.focus()
   }
-  const ways = [...offers.map(([of, more]) => ({ says: amountText(of), more })), { says: 'Another amount' }].map(
-    (way, at): Way => ({ ...way, key: `${at + 1}` }),
-  )
+  const options = [
+    ...offers.map(([offered, more]) => ({ says: amountText(offered), more })),
+    { says: 'Another amount' },
+  ].map((option, index): RadioOption => ({ ...option, key: `${index + 1}` }))
   useKeys(
     Object.fromEntries(
-      ways.map(({ key, says }, at) => [key, { says: `grant ${says.toLowerCase()}`, press: () => choose(at) }]),
+      options.map(({ key, says }, index) => [key, { says: `grant ${says.toLowerCase()}`, press: () => choose(index) }]),
     ),
   )
-  const wild = spenders.filter(timesUsual)
+  const outliers = spenders.filter(spendingAnomaly)
   const effects = [
     ['ok', `The budget of the whole fleet grows${value.refill ? ', until its next period begins' : ''}.`],
     ...(waiting.length > 0 ? [['run', `${count(waiting.length, 'task')} can go on at once.`]] : []),
-    ...wild.map((one) => [
+    ...outliers.map((spender) => [
       'warn',
-      html`<a class="link" href=${to(['agent', one.agent], { space })}>${one.agent}</a> goes on as well, and spends
-        ${timesUsual(one)} times as much as usual.`,
+      html`<a class="link" href=${to(['agent', spender.agent], { space })}>${spender.agent}</a> goes on as well, and
+        spends ${spendingAnomaly(spender)} times as much as usual.`,
     ]),
   ]
   return html`<section class="panel">
     <h2>Grant more</h2>
-    <${Ways}
+    <${RadioOptions}
       legend="Amount"
-      of=${ways}
-      chosen=${ways.find((_, at) => chosen === nameOf(at))?.key}
+      of=${options}
+      chosen=${options.find((_, index) => chosen === nameOf(index))?.key}
       choose=${(key: string) => choose(Number(key) - 1)}
     />
-    <${Line}
+    <${TextField}
       id="amount"
       label="Another amount"
       inputmode="numeric"
       value=${text}
-      onFocus=${() => setChosen(String(own))}
+      onFocus=${() => setChosen(String(customIndex))}
       set=${setText}
     />
-    <${Then} of=${effects} />
+    <${Consequences} of=${effects} />
     <${Confirm}
-      key=${turn}
+      key=${formKey}
       does=${isReady ? `Grant ${amountText(amount)}` : 'Grant'}
       isReady=${isReady}
       what="op"
@@ -95,7 +97,7 @@ function Grant({ of: budget, done }: { readonly of: Budget; readonly done: () =>
       done=${() => {
         setChosen('')
         setText('')
-        setTurn(turn + 1)
+        setFormKey(formKey + 1)
         done()
       }}
     />

@@ -1,10 +1,10 @@
-/** Budgets: which ones are empty or will be soon. Each has a page. */
+/** Lists budgets, showing which are exhausted or soon will be. Each links to its own page. */
 import type { VNode } from 'preact'
-import type { AnswerOf } from '../../../src/service/calls.ts'
+import type { ResponseOf } from '../../../src/service/calls.ts'
 import { budgetsPage } from '../../../src/service/words/budgets.ts'
 import { html } from '../html.ts'
-import { useAnswer } from '../loaded.ts'
-import { Answered } from '../parts.ts'
+import { useQuery } from '../loaded.ts'
+import { QueryResult } from '../parts.ts'
 import { route } from '../route.ts'
 import { useRowKeys } from '../rows.ts'
 import { PageView } from '../told.ts'
@@ -18,9 +18,9 @@ export function BudgetsScreen(): VNode {
 }
 
 function List(): VNode {
-  const all = useAnswer('budgets', {}, { everyMs: 10_000 })
+  const all = useQuery('budgets', {}, { everyMs: 10_000 })
   useRowKeys()
-  return html`<${Answered} from=${all}>
-    ${(answer: AnswerOf<'budgets'>) => html`<${PageView} of=${budgetsPage(answer)} command=${['skein', 'budget']} />`}
+  return html`<${QueryResult} from=${all}>
+    ${(response: ResponseOf<'budgets'>) => html`<${PageView} of=${budgetsPage(response)} command=${['skein', 'budget']} />`}
   <//>`
 }

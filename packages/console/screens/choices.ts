@@ -1,9 +1,12 @@
-/** The choices that a person has about an agent, a task or a kind of things. Each shows its consequence, asks for a reason, and has a button. */
+/**
+ * The actions that an operator can take on an agent, a task or a kind of resource. Each shows its consequence and asks
+ * for a reason and a confirmation.
+ */
 import type { ComponentChildren, VNode } from 'preact'
 import { useState } from 'preact/hooks'
 import type { AnyCall } from '../../../src/service/calls.ts'
 import { Confirm } from '../confirm.ts'
-import { Ways } from '../form.ts'
+import { RadioOptions } from '../form.ts'
 import { html } from '../html.ts'
 import { useKeys } from '../keys.ts'
 
@@ -15,7 +18,7 @@ export interface PossibleChange {
   readonly args: Readonly<Record<string, unknown>>
 }
 
-/** `children` stand above the choices: what happens without anybody. */
+/** `children` are rendered above the actions, and say what happens without intervention. */
 export function Choices({
   of,
   done,
@@ -26,26 +29,29 @@ export function Choices({
   readonly children?: ComponentChildren
 }): VNode {
   const [chosen, choose] = useState<string>()
-  const ways = of.map((one, at) => ({ ...one, key: String(at + 1) }))
-  const one = ways.find(({ says }) => says === chosen)
-  const chooseKey = (key: string): void => choose(ways.find((way) => way.key === key)?.says)
-  // The page may show the change, and somebody the next choice, before the node answers.
-  const end = (): void => choose((now) => (now === one?.says ? undefined : now))
-  useKeys(Object.fromEntries(ways.slice(0, 9).map(({ key, says }) => [key, { says, press: () => choose(says) }])))
+  const options = of.map((change, index) => ({ ...change, key: String(index + 1) }))
+  const selected = options.find(({ says }) => says === chosen)
+  const chooseKey = (key: string): void => choose(options.find((option) => option.key === key)?.says)
+  // The page may show the change, and the user may select another action, before the node responds. Clear only the
+  // selection that was submitted.
+  const clearSelection = (): void => choose((current) => (current === selected?.says ? undefined : current))
+  useKeys(Object.fromEntries(options.slice(0, 9).map(({ key, says }) => [key, { says, press: () => choose(says) }])))
   return html`<div class="panel">
     ${children}
     <h2>What should happen?</h2>
     ${of.length === 0 && html`<p class="small soft">Nothing can be changed from here.</p>`}
-    <${Ways} legend="What should happen" of=${ways} chosen=${one?.key} choose=${chooseKey} />
-    ${one && html`<${Confirm} key=${one.says} does=${one.says} what=${one.what} args=${one.args} done=${done ?? end} />`}
+    <${RadioOptions} legend="What should happen" of=${options} chosen=${selected?.key} choose=${chooseKey} />
+    ${selected && html`<${Confirm} key=${selected.says} does=${selected.says} what=${selected.what} args=${selected.args} done=${done ?? clearSelection} />`}
   </div>`
 }
 
-/** `key`: the flag that stops what `says` names from changing anything outside. */
-export function pauseChange(space: string, key: string, isPaused: boolean, says: string): PossibleChange {
+/**
+ * Returns the action that toggles a pause. `key` is the flag that blocks external changes by whatever `label` names.
+ */
+export function pauseChange(space: string, key: string, isPaused: boolean, label: string): PossibleChange {
   const more = isPaused
-    ? `The ${says} may change things outside again.`
-    : `The ${says} change nothing outside until somebody resumes them. Requests that a provider already has go on.`
+    ? `The ${label} may change things outside again.`
+    : `The ${label} change nothing outside until somebody resumes them. Requests that a provider already has go on.`
   const operation = { type: 'flag', op: isPaused ? 'disable' : 'enable' }
-  return { says: `${isPaused ? 'Resume' : 'Pause'} ${says}`, more, what: 'op', args: { space, key, operation } }
+  return { says: `${isPaused ? 'Resume' : 'Pause'} ${label}`, more, what: 'op', args: { space, key, operation } }
 }

@@ -1,21 +1,21 @@
-/** One decision: the evidence on the left, the options and their consequences on the right. */
+/** The screen of one conflict: the evidence on the left, the options and their consequences on the right. */
 import { useSignal } from '@preact/signals'
 import type { VNode } from 'preact'
 import { useState } from 'preact/hooks'
 import type { Conflict } from '../../../src/conflicts/decide/evidence.ts'
-import { decidesWords, safeWords } from '../../../src/conflicts/words.ts'
-import { named } from '../ask-name.ts'
+import { deciderLabels, safeOutcomeLabels } from '../../../src/conflicts/words.ts'
+import { withUserName } from '../ask-name.ts'
 import { useChange } from '../change.ts'
-import { detailOf, isUrgent, markOf, titleOf, useWaiting } from '../conflict.ts'
+import { detailOf, isUrgent, markOf, titleOf, useInboxConflicts } from '../conflict.ts'
 import { html } from '../html.ts'
 import { useKeys } from '../keys.ts'
 import { nodeNow } from '../live.ts'
-import { useAnswer } from '../loaded.ts'
-import { mayI, myName } from '../name.ts'
-import { Answered, TerminalCommand, Failure, Heading, StateLabel, Time, count } from '../parts.ts'
+import { useQuery } from '../loaded.ts'
+import { isUserPermitted, myName } from '../name.ts'
+import { QueryResult, TerminalCommand, Failure, Heading, StateLabel, Time, count } from '../parts.ts'
 import { go, route, to } from '../route.ts'
 import { Decide, takeDecided } from './decide.ts'
-import { Around, ConflictEvidence } from './evidence.ts'
+import { SurroundingHistory, ConflictEvidence } from './evidence.ts'
 import { Snooze } from './inbox.ts'
 
 const after = [{ do: 'watchConflicts' }]
@@ -24,7 +24,7 @@ export function ConflictScreen(): VNode {
   const { path, query } = route.value
   const { space } = query
   const id = path[0] ?? ''
-  const loaded = useAnswer('conflict', { conflict: id, ...(space !== undefined && { space }) }, { after })
+  const loaded = useQuery('conflict', { conflict: id, ...(space !== undefined && { space }) }, { after })
   const [decided] = useState(takeDecided)
   return html`
     ${
@@ -39,23 +39,23 @@ export function ConflictScreen(): VNode {
         >
       </p>`
     }
-    <${Answered} from=${loaded}>${(conflict: Conflict) => html`<${Shown} conflict=${conflict} />`}<//>
+    <${QueryResult} from=${loaded}>${(conflict: Conflict) => html`<${ConflictDetails} conflict=${conflict} />`}<//>
   `
 }
 
-function Shown({ conflict: known }: { readonly conflict: Conflict }): VNode {
-  const { conflict, isLooking } = useLook(known)
+function ConflictDetails({ conflict: stored }: { readonly conflict: Conflict }): VNode {
+  const { conflict, isLooking } = useFreshObservation(stored)
   const { place, previous, next } = useNeighbours(conflict)
   const isSnoozing = useSignal(false)
   const { run, problem } = useChange()
   const { id, space, owner, dueAt, state, decides, safe, task } = conflict
   const isOpen = state === 'open'
-  const assign = (): void => named(() => void run('assign', { conflict: id, space, to: myName() }))
+  const assign = (): void => withUserName(() => void run('assign', { conflict: id, space, to: myName() }))
   const back = (): void => go(to(['inbox']))
   const follow = (other: Conflict | undefined) => () => {
     if (other !== undefined) go(to(['conflict', other.id], { space: other.space }))
   }
-  const canAct = isOpen && mayI('resolve')
+  const canAct = isOpen && isUserPermitted('resolve')
   useKeys({
     j: { says: 'next', press: follow(next) },
     k: { says: 'previous', press: follow(previous) },
@@ -85,8 +85,8 @@ function Shown({ conflict: known }: { readonly conflict: Conflict }): VNode {
       isOpen &&
       html`<div class="facts">
         <span class=${isUrgent(conflict, nodeNow()) ? 'danger strong' : ''}>due <${Time} far at=${dueAt} /></span
-        ><span>${decidesWords[conflict.isEscalated ? 'person' : decides]}</span
-        >${task === undefined && html`<span>${safeWords[safe]}</span>`}<span
+        ><span>${deciderLabels[conflict.isEscalated ? 'person' : decides]}</span
+        >${task === undefined && html`<span>${safeOutcomeLabels[safe]}</span>`}<span
           >${owner === undefined ? 'assigned to nobody' : `assigned to ${owner}`}</span
         >
       </div>`
@@ -107,7 +107,7 @@ function Shown({ conflict: known }: { readonly conflict: Conflict }): VNode {
               hasNext=${(next ?? previous) !== undefined}
             />`
       }
-      <${Around} conflict=${conflict} />
+      <${SurroundingHistory} conflict=${conflict} />
     </div>
     <footer>
       <${TerminalCommand}
@@ -118,15 +118,18 @@ function Shown({ conflict: known }: { readonly conflict: Conflict }): VNode {
   `
 }
 
-/** The same conflict, with what the provider or the systems of its task show now. The order of its answers follows from that. */
-function useLook(conflict: Conflict): { readonly conflict: Conflict; readonly isLooking: boolean } {
+/**
+ * Returns the conflict with a fresh observation from its task's provider or adapters, which determines the order of the
+ * options.
+ */
+function useFreshObservation(conflict: Conflict): { readonly conflict: Conflict; readonly isLooking: boolean } {
   const { task, space, state } = conflict
-  const isAsked = task !== undefined && state === 'open' && mayI('resolve')
-  const { value, problem } = useAnswer(isAsked ? 'lookAtTask' : undefined, { space, task: task?.id ?? '' })
+  const shouldObserve = task !== undefined && state === 'open' && isUserPermitted('resolve')
+  const { value, problem } = useQuery(shouldObserve ? 'lookAtTask' : undefined, { space, task: task?.id ?? '' })
   const question = value?.question
   return {
     conflict: task === undefined || question === undefined ? conflict : { ...conflict, task: { ...task, question } },
-    isLooking: isAsked && value === undefined && problem === undefined,
+    isLooking: shouldObserve && value === undefined && problem === undefined,
   }
 }
 
@@ -136,12 +139,16 @@ interface Neighbours {
   readonly next: Conflict | undefined
 }
 
-/** The conflicts before and after this one in the inbox. */
+/** Returns the conflicts before and after this one in the inbox. */
 function useNeighbours({ id }: Conflict): Neighbours {
-  const waiting = useWaiting()
+  const waiting = useInboxConflicts()
   const open = waiting ?? []
-  const at = open.findIndex((one) => one.id === id)
+  const index = open.findIndex((conflict) => conflict.id === id)
   const place =
-    waiting === undefined ? '' : at < 0 ? 'not waiting for a person' : `${at + 1} of ${count(open.length, 'decision')}`
-  return { place, previous: open[at - 1], next: open[at + 1] }
+    waiting === undefined
+      ? ''
+      : index < 0
+        ? 'not waiting for a person'
+        : `${index + 1} of ${count(open.length, 'decision')}`
+  return { place, previous: open[index - 1], next: open[index + 1] }
 }

@@ -1,7 +1,7 @@
 /** Edits an entry. The page shows the operations before it sends them. */
 import type { VNode } from 'preact'
 import { useState } from 'preact/hooks'
-import type { EntryAnswer } from '../../../src/service/service.ts'
+import type { EntryResponse } from '../../../src/service/service.ts'
 import { Confirm } from '../confirm.ts'
 import { Dialog } from '../dialog.ts'
 import { html } from '../html.ts'
@@ -15,16 +15,21 @@ export function Edit({
   close,
 }: {
   readonly space: string
-  readonly entry: EntryAnswer
+  readonly entry: EntryResponse
   readonly close: () => void
 }): VNode {
   const [{ key, type, value }] = useState(latest)
-  // The entry may change while somebody types. Then the node refuses the write until the new version was shown.
+  // The entry may change during editing. The node then rejects the write until the user has acknowledged the new
+  // version.
   const [version, setVersion] = useState(latest.version)
   const hasChanged = latest.version !== version
   const [text, setText] = useState(() => JSON.stringify(value, undefined, 2))
-  const { operations, error } = parsed(type, value, text)
-  const written = operations.map((one, at) => ({ key, ...one, ...(at === 0 && { ifMatch: version }) }))
+  const { operations, error } = tryOperationsFor(type, value, text)
+  const keyedOperations = operations.map((operation, index) => ({
+    key,
+    ...operation,
+    ...(index === 0 && { ifMatch: version }),
+  }))
   return html`<${Dialog} title=${`Edit ${key}`} close=${close}>
     <label class="over" for="value">Its value, as JSON</label>
     <textarea
@@ -56,13 +61,13 @@ export function Edit({
       does=${operations.length === 0 ? 'Write' : `Write ${count(operations.length, 'operation')}`}
       isReady=${operations.length > 0 && !hasChanged}
       what="transact"
-      args=${{ space, operations: written }}
+      args=${{ space, operations: keyedOperations }}
       done=${close}
     />
   <//>`
 }
 
-function parsed(
+function tryOperationsFor(
   type: string,
   before: unknown,
   text: string,
@@ -75,5 +80,7 @@ function parsed(
 }
 
 function operationText({ type, op, ...args }: TypedOperation): VNode {
-  return html`<div><b>${type} ${op}</b> <code>${Object.values(args).map((one) => JSON.stringify(one))}</code></div>`
+  return html`<div>
+    <b>${type} ${op}</b> <code>${Object.values(args).map((argument) => JSON.stringify(argument))}</code>
+  </div>`
 }

@@ -1,43 +1,45 @@
-/** The changes of an entry: a time line that moves through them, and what each did. */
+/** The history of an entry: a timeline slider that steps through its changes, and a list of what each did. */
 import type { VNode } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
 import type { HistoryItem } from '../../../src/crdt/handles/access.ts'
 import { historyTexts } from '../../../src/crdt/handles/history-text.ts'
 import { html } from '../html.ts'
 import { useKeys } from '../keys.ts'
-import { askNode, type Problem } from '../live.ts'
+import { queryNode, type Problem } from '../live.ts'
 import type { Loaded } from '../loaded.ts'
 import { Time, timeText } from '../parts.ts'
-import { moment, narrow, route, to } from '../route.ts'
+import { moment, replaceQuery, route, to } from '../route.ts'
 
-const pageItems = 1_000
-const shownAtFirst = 50
+const pageSize = 1_000
+const initialCount = 50
 
-/** All changes that the node knows, the oldest first. Reads on from the last page when the entry has a new version. */
+/**
+ * Loads all changes that the node retains, oldest first. When the entry gets a new version, resumes from the last page.
+ */
 export function useHistory(space: string, key: string, version: string | undefined): Loaded<readonly HistoryItem[]> {
   const [state, setState] = useState<Loaded<readonly HistoryItem[]>>({})
-  const whole = useRef<{ readonly items: readonly HistoryItem[]; readonly cursor?: string }>({ items: [] })
+  const fullPages = useRef<{ readonly items: readonly HistoryItem[]; readonly cursor?: string }>({ items: [] })
   useEffect(() => {
-    let isOver = false
+    let isCancelled = false
     const read = async (): Promise<void> => {
       for (;;) {
-        const { items, cursor } = whole.current
-        const page = await askNode('history', { space, key, limit: pageItems, cursor })
-        if (isOver) return
+        const { items, cursor } = fullPages.current
+        const page = await queryNode('history', { space, key, limit: pageSize, cursor })
+        if (isCancelled) return
         const all = [...items, ...page.items]
         if (page.cursor === undefined) return setState({ value: all })
-        whole.current = { items: all, cursor: page.cursor }
+        fullPages.current = { items: all, cursor: page.cursor }
       }
     }
-    read().catch((problem: Problem) => isOver || setState((old) => ({ ...old, problem })))
-    return () => void (isOver = true)
+    read().catch((problem: Problem) => isCancelled || setState((old) => ({ ...old, problem })))
+    return () => void (isCancelled = true)
   }, [space, key, version])
   return state
 }
 
-const show = (at: number | undefined): void => narrow({ at: at === undefined ? undefined : String(at) })
+const showTime = (at: number | undefined): void => replaceQuery({ at: at === undefined ? undefined : String(at) })
 
-/** Changes of one millisecond are one step. */
+/** The timeline slider. Changes in the same millisecond form one step. */
 export function TimeLine({ changes }: { readonly changes: readonly HistoryItem[] }): VNode {
   const times = [...new Set(changes.map(({ at }) => at))].toSorted((a, b) => a - b)
   const at = moment()
@@ -49,7 +51,7 @@ export function TimeLine({ changes }: { readonly changes: readonly HistoryItem[]
           0,
           times.findLastIndex((time) => time <= at),
         )
-  const go = (to: number): void => show(times[Math.max(0, to)])
+  const go = (to: number): void => showTime(times[Math.max(0, to)])
   useKeys({
     ArrowLeft: { says: 'one change back', press: () => go(step === last ? last - 2 : step - 1) },
     ArrowRight: { says: 'one change on', press: () => go(step + 1) },
@@ -67,21 +69,21 @@ export function TimeLine({ changes }: { readonly changes: readonly HistoryItem[]
       onInput=${(event: Event) => go(Number((event.target as HTMLInputElement).value))}
     />
     <datalist id="changes">
-      ${last <= shownAtFirst && times.map((_, place) => html`<option value=${place}></option>`)}
+      ${last <= initialCount && times.map((_, index) => html`<option value=${index}></option>`)}
     </datalist>
     <p class="small faint">${times[0] !== undefined && timeText(times[0])}<span>now</span></p>
   </div>`
 }
 
 export function HistoryList({ changes }: { readonly changes: readonly HistoryItem[] }): VNode {
-  const [most, setMost] = useState(shownAtFirst)
+  const [limit, setLimit] = useState(initialCount)
   const { place, path, query } = route.value
   const at = moment()
-  const shown = changes.findLast((one) => at !== undefined && one.at <= at)?.at
+  const selectedAt = changes.findLast((change) => at !== undefined && change.at <= at)?.at
   const texts = historyTexts(changes)
   const newest = changes
     .map((change, index) => ({ ...change, did: texts[index] }))
-    .slice(-most)
+    .slice(-limit)
     .reverse()
   return html`<div class="section">
       <h2>History</h2>
@@ -90,21 +92,21 @@ export function HistoryList({ changes }: { readonly changes: readonly HistoryIte
     ${changes.length === 0 && html`<p class="small soft">The log of this node has no changes of this entry any more.</p>`}
     <ol class="hist">
       ${newest.map(
-        (one) =>
+        (change) =>
           html`<li>
             <a
-              href=${to([place, ...path], { ...query, at: String(one.at) })}
-              aria-current=${one.at === shown ? 'true' : undefined}
+              href=${to([place, ...path], { ...query, at: String(change.at) })}
+              aria-current=${change.at === selectedAt ? 'true' : undefined}
             >
-              <span class="l"><b class="strong">${one.agent}</b><${Time} at=${one.at} /></span>
-              <code>${one.did}</code>
-              ${one.reason && html`<span class="soft">“${one.reason}”</span>`}
+              <span class="l"><b class="strong">${change.agent}</b><${Time} at=${change.at} /></span>
+              <code>${change.did}</code>
+              ${change.reason && html`<span class="soft">“${change.reason}”</span>`}
             </a>
           </li>`,
       )}
     </ol>
     ${
-      changes.length > most &&
-      html`<button type="button" class="link small" onClick=${() => setMost(most * 2)}>Show older changes</button>`
+      changes.length > limit &&
+      html`<button type="button" class="link small" onClick=${() => setLimit(limit * 2)}>Show older changes</button>`
     }`
 }

@@ -1,18 +1,18 @@
-/** The entries of a space. */
+/** The table of a space's entries. */
 import type { VNode } from 'preact'
-import type { EntryAnswer } from '../../../src/service/service.ts'
+import type { EntryResponse } from '../../../src/service/service.ts'
 import { html } from '../html.ts'
 import { Mark, thead, timeText } from '../parts.ts'
 import { route, to } from '../route.ts'
 
-const shownText = 160
+const maxPreviewLength = 160
 
 export function EntryList({
   space,
   entries,
 }: {
   readonly space: string
-  readonly entries: readonly EntryAnswer[]
+  readonly entries: readonly EntryResponse[]
 }): VNode {
   return html`<table class="one list entries">
     ${thead('Key', ['Type', 'lo'], 'Value', ['Changed', 'r lo'])}
@@ -39,9 +39,9 @@ export function entryLink(space: string, key?: string): string {
   return to(['data', space, ...(key === undefined ? [] : [key])], { prefix, where })
 }
 
-function textOf({ value, failure, isLarge, concurrent }: EntryAnswer): string {
+function textOf({ value, failure, isLarge, concurrent }: EntryResponse): string {
   if (isLarge === true) return 'large: open it to see its beginning'
   if (failure !== undefined) return `cannot be shown: ${failure}`
   const text = typeof value === 'string' ? value : (JSON.stringify(value) ?? '')
-  return `${text.slice(0, shownText)}${concurrent === undefined ? '' : ` (and ${concurrent.length} concurrent)`}`
+  return `${text.slice(0, maxPreviewLength)}${concurrent === undefined ? '' : ` (and ${concurrent.length} concurrent)`}`
 }

@@ -1,11 +1,14 @@
-/** Turns an edited JSON value into operations on the changed fields only, so that edits of others are kept. */
+/**
+ * Converts an edited JSON value into operations on the changed fields only, so that concurrent edits to other fields
+ * are preserved.
+ */
 import type { TypedOperation } from '../../../src/service/writes.ts'
 import { isObject } from '../../../src/base/value.ts'
 
 type Fields = Readonly<Record<string, unknown>>
-type Difference = (before: unknown, after: unknown) => readonly Omit<TypedOperation, 'type'>[]
+type Differ = (before: unknown, after: unknown) => readonly Omit<TypedOperation, 'type'>[]
 
-const differences: Readonly<Record<string, Difference>> = {
+const differs: Readonly<Record<string, Differ>> = {
   register: (_, value) => [{ op: 'set', value }],
   record(before, after) {
     if (!isObject(after)) throw new TypeError('A record is an object: {"field": value}.')
@@ -37,36 +40,42 @@ const differences: Readonly<Record<string, Difference>> = {
   },
 }
 
-export const isEditable = (type: string): boolean => Object.hasOwn(differences, type)
+export const isEditable = (type: string): boolean => Object.hasOwn(differs, type)
 
-/** Throws an error for people if the text is no value of this type. */
+/**
+ * Returns the operations that turn `before` into the JSON in `text`. Throws a user-facing error if the text is not a
+ * valid value of this type.
+ */
 export function operationsFor(type: string, before: unknown, text: string): readonly TypedOperation[] {
   const after: unknown = JSON.parse(text)
   if (isEqual(before, after)) return []
-  return (differences[type]?.(before, after) ?? []).map((one) => ({ type, ...one }) as TypedOperation)
+  return (differs[type]?.(before, after) ?? []).map((operation) => ({ type, ...operation }) as TypedOperation)
 }
 
-/** Fields to set. Adds the paths of missing fields to `removed`. Objects merge field by field. */
+/**
+ * Returns the fields to set, and appends the paths of deleted fields to `removed`. Nested objects are compared field by
+ * field.
+ */
 function changedFields(before: Fields, after: Fields, path: readonly string[], removed: (readonly string[])[]): Fields {
   for (const name of Object.keys(before)) if (!Object.hasOwn(after, name)) removed.push([...path, name])
   const changed = Object.entries(after).flatMap(([name, value]) => {
     const old = before[name]
     if (isEqual(old, value)) return []
     if (!isObject(old) || !isObject(value)) return [[name, value] as const]
-    const inside = changedFields(old, value, [...path, name], removed)
-    return Object.keys(inside).length === 0 ? [] : [[name, inside] as const]
+    const nested = changedFields(old, value, [...path, name], removed)
+    return Object.keys(nested).length === 0 ? [] : [[name, nested] as const]
   })
   return Object.fromEntries(changed)
 }
 
-const without = (some: readonly unknown[], others: readonly unknown[]): readonly unknown[] =>
-  some.filter((one) => !others.some((other) => isEqual(one, other)))
+const without = (items: readonly unknown[], others: readonly unknown[]): readonly unknown[] =>
+  items.filter((item) => !others.some((other) => isEqual(item, other)))
 
-/** The order of fields does not matter. */
+/** Deep equality, ignoring the order of fields. */
 function isEqual(a: unknown, b: unknown): boolean {
   if (!isObject(a) || !isObject(b)) {
     if (!Array.isArray(a) || !Array.isArray(b)) return a === b
-    return a.length === b.length && a.every((one, at) => isEqual(one, b[at]))
+    return a.length === b.length && a.every((item, index) => isEqual(item, b[index]))
   }
   const names = Object.keys(a)
   return (

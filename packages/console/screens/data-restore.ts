@@ -1,18 +1,18 @@
-/** Gives an entry its value of an earlier time again. Of a record, the fields are chosen one by one. */
+/** Restores an entry to its value at an earlier time. For a record, the user selects the fields to restore. */
 import type { VNode } from 'preact'
 import { useState } from 'preact/hooks'
 import type { HistoryItem } from '../../../src/crdt/handles/access.ts'
-import type { EntryAnswer } from '../../../src/service/service.ts'
+import type { EntryResponse } from '../../../src/service/service.ts'
 import { Confirm } from '../confirm.ts'
 import { Dialog } from '../dialog.ts'
 import { html } from '../html.ts'
-import { useAnswer } from '../loaded.ts'
-import { Answered, Mark, count, thead, timeText, valueText } from '../parts.ts'
+import { useQuery } from '../loaded.ts'
+import { QueryResult, Mark, count, thead, timeText, valueText } from '../parts.ts'
 import { operationsFor } from './data-operations.ts'
 
 interface Props {
   readonly space: string
-  readonly now: EntryAnswer
+  readonly now: EntryResponse
   readonly at: number
   readonly changes: readonly HistoryItem[]
   readonly close: () => void
@@ -20,47 +20,56 @@ interface Props {
 
 type Fields = Readonly<Record<string, unknown>>
 
-/** A value that is no record has one part, without a name. */
-const fieldsOf = ({ type, value }: EntryAnswer): Fields => (type === 'record' ? (value as Fields) : { '': value })
+/** Returns a record's fields. Any other value is treated as a single unnamed field. */
+const fieldsOf = ({ type, value }: EntryResponse): Fields => (type === 'record' ? (value as Fields) : { '': value })
 
 export function Restore({ space, now: latest, at, changes, close }: Props): VNode {
-  const then = useAnswer('get', { space, key: latest.key, at })
+  const past = useQuery('get', { space, key: latest.key, at })
   return html`<${Dialog} title=${`Restore ${latest.key} as it was at ${timeText(at)}`} close=${close}>
-    <${Answered} from=${then}>
-      ${(old: EntryAnswer) =>
+    <${QueryResult} from=${past}>
+      ${(old: EntryResponse) =>
         old.type === latest.type
-          ? html`<${Choose} space=${space} old=${old} latest=${latest} at=${at} changes=${changes} close=${close} />`
+          ? html`<${FieldPicker}
+              space=${space}
+              old=${old}
+              latest=${latest}
+              at=${at}
+              changes=${changes}
+              close=${close}
+            />`
           : html`<p>It was a ${old.type} then, and is a ${latest.type} now.</p>`}
     <//>
   <//>`
 }
 
-function Choose({
+function FieldPicker({
   space,
   old,
   latest,
   at,
   changes,
   close,
-}: Omit<Props, 'now'> & { readonly old: EntryAnswer; readonly latest: EntryAnswer }): VNode {
-  // The node refuses the write if the entry has changed since it was shown.
+}: Omit<Props, 'now'> & { readonly old: EntryResponse; readonly latest: EntryResponse }): VNode {
+  // The node rejects the write if the entry has changed since it was displayed.
   const [now, setNow] = useState(latest)
   const [chosen, setChosen] = useState<readonly string[]>([])
   const [before, after] = [fieldsOf(old), fieldsOf(now)]
   const names = [...new Set([...Object.keys(before), ...Object.keys(after)])]
     .filter((name) => valueText(before[name]) !== valueText(after[name]))
     .toSorted()
-  const wanted = Object.entries(now.type === 'record' ? after : {}).filter(([name]) => !chosen.includes(name))
-  const taken = chosen.filter((name) => Object.hasOwn(before, name)).map((name) => [name, before[name]] as const)
-  const next = now.type === 'record' ? Object.fromEntries([...wanted, ...taken]) : old.value
+  const unchangedFields = Object.entries(now.type === 'record' ? after : {}).filter(([name]) => !chosen.includes(name))
+  const restoredFields = chosen
+    .filter((name) => Object.hasOwn(before, name))
+    .map((name) => [name, before[name]] as const)
+  const next = now.type === 'record' ? Object.fromEntries([...unchangedFields, ...restoredFields]) : old.value
   const operations = chosen.length === 0 ? [] : operationsFor(now.type, now.value, JSON.stringify(next))
-  const written = operations.map((one, place) => ({
+  const keyedOperations = operations.map((operation, index) => ({
     key: now.key,
-    ...one,
-    ...(place === 0 && { ifMatch: now.version }),
+    ...operation,
+    ...(index === 0 && { ifMatch: now.version }),
   }))
   const toggle = (name: string) => (): void =>
-    setChosen(chosen.includes(name) ? chosen.filter((one) => one !== name) : [...chosen, name])
+    setChosen(chosen.includes(name) ? chosen.filter((field) => field !== name) : [...chosen, name])
   if (names.length === 0) return html`<p>It has this value now.</p>`
   return html`<table class="list">
       ${thead('Restore', 'Then', 'Now')}
@@ -103,7 +112,7 @@ function Choose({
       does=${chosen.length === 0 ? 'Restore' : now.type === 'record' ? `Restore ${count(chosen.length, 'field')}` : 'Restore the value'}
       isReady=${operations.length > 0 && latest.version === now.version}
       what="transact"
-      args=${{ space, operations: written }}
+      args=${{ space, operations: keyedOperations }}
       done=${close}
     />`
 }
@@ -113,7 +122,7 @@ function Side({ value, by }: { readonly value: unknown; readonly by: string }): 
     <span class="sub">${by}</span>`
 }
 
-/** The author of the last change to the field until then. */
+/** Returns the author and time of the last change to the field at or before `atMs`. */
 function writerOf(changes: readonly HistoryItem[], name: string, atMs: number): string {
   const last = changes.findLast(
     ({ at, cleared, changes: parts }) =>

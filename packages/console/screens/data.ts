@@ -1,12 +1,12 @@
-/** Data: spaces, their entries, and one entry with its history. */
+/** The data browser: spaces, their entries, and one entry with its history. */
 import type { VNode } from 'preact'
 import type { SpaceStatus } from '../../../src/node/api/space-handle.ts'
-import type { AnswerOf } from '../../../src/service/calls.ts'
+import type { ResponseOf } from '../../../src/service/calls.ts'
 import { html } from '../html.ts'
-import { useAnswer } from '../loaded.ts'
-import { Answered, Empty, Heading, TerminalCommand, count, thead } from '../parts.ts'
+import { useQuery } from '../loaded.ts'
+import { QueryResult, Empty, Heading, TerminalCommand, count, thead } from '../parts.ts'
 import { SearchField } from '../search-field.ts'
-import { narrow, route, to } from '../route.ts'
+import { replaceQuery, route, to } from '../route.ts'
 import { Pager, usePages, useRowKeys } from '../rows.ts'
 import { EntryList, entryLink } from './data-list.ts'
 import { EntryScreen } from './data-entry.ts'
@@ -15,22 +15,22 @@ interface Spaces {
   readonly spaces: readonly SpaceStatus[]
 }
 
-const spacesShown = 1_000
-const entriesShown = 100
+const maxSpaces = 1_000
+const pageSize = 100
 const countEveryMs = 10_000
 const number = new Intl.NumberFormat('en')
 
 export function DataScreen(): VNode {
   const [space] = route.value.path
-  const spaces = useAnswer('spaces', { limit: spacesShown }, { everyMs: countEveryMs })
-  return html`<${Answered} from=${spaces}>
+  const spaces = useQuery('spaces', { limit: maxSpaces }, { everyMs: countEveryMs })
+  return html`<${QueryResult} from=${spaces}>
     ${({ spaces: all }: Spaces) =>
-      space === undefined ? html`<${AllSpaces} all=${all} />` : html`<${InSpace} all=${all} space=${space} />`}
+      space === undefined ? html`<${AllSpaces} all=${all} />` : html`<${SpaceBrowser} all=${all} space=${space} />`}
   <//>`
 }
 
 function AllSpaces({ all }: { readonly all: readonly SpaceStatus[] }): VNode {
-  const entries = all.reduce((sum, one) => sum + one.entries, 0)
+  const entries = all.reduce((sum, status) => sum + status.entries, 0)
   const title = `${count(all.length, 'space')} ${all.length === 1 ? 'holds' : 'hold'} ${entriesText(entries)}`
   return html`<${Heading}
       title=${all.length === 0 ? 'There is no data yet' : title}
@@ -46,10 +46,10 @@ function AllSpaces({ all }: { readonly all: readonly SpaceStatus[] }): VNode {
             ${thead('Space', ['Entries', 'r'])}
             <tbody>
               ${all.map(
-                ({ name, entries: held }) =>
+                ({ name, entries: entryCount }) =>
                   html`<tr>
                     <td class="strong"><a href=${to(['data', name])}>${name}</a></td>
-                    <td class="r num">${number.format(held)}</td>
+                    <td class="r num">${number.format(entryCount)}</td>
                   </tr>`,
               )}
             </tbody>
@@ -59,26 +59,26 @@ function AllSpaces({ all }: { readonly all: readonly SpaceStatus[] }): VNode {
 
 const entriesText = (entries: number): string => `${number.format(entries)} ${entries === 1 ? 'entry' : 'entries'}`
 
-function InSpace({ all, space }: { readonly all: readonly SpaceStatus[]; readonly space: string }): VNode {
+function SpaceBrowser({ all, space }: { readonly all: readonly SpaceStatus[]; readonly space: string }): VNode {
   const { path, query } = route.value
   const { prefix, where } = query
   const page = usePages(
     'list',
-    { space, limit: entriesShown, ...(prefix && { prefix }), ...(where && { where: [where] }) },
+    { space, limit: pageSize, ...(prefix && { prefix }), ...(where && { where: [where] }) },
     { after: [{ do: 'watch', space, prefix }] },
   )
   useRowKeys()
   const key = path[1]
-  const found = page.back === undefined && page.next === undefined ? page.value?.entries.length : undefined
-  const held = all.find(({ name }) => name === space)?.entries
-  return html`<${Heading} title=${titleOf(space, found, held)} />
+  const matchCount = page.back === undefined && page.next === undefined ? page.value?.entries.length : undefined
+  const totalCount = all.find(({ name }) => name === space)?.entries
+  return html`<${Heading} title=${titleOf(space, matchCount, totalCount)} />
     <div class=${key === undefined ? 'three' : 'three chosen'}>
       <${Tree} all=${all} space=${space} />
       <div>
         <div class="filter"><${Filter} /></div>
-        <${Answered} from=${page}>
-          ${({ entries }: AnswerOf<'list'>) =>
-            found === 0
+        <${QueryResult} from=${page}>
+          ${({ entries }: ResponseOf<'list'>) =>
+            matchCount === 0
               ? html`<${NoEntries} space=${space} />`
               : html`<${EntryList} space=${space} entries=${entries} />`}
         <//>
@@ -97,23 +97,26 @@ function InSpace({ all, space }: { readonly all: readonly SpaceStatus[]; readonl
     </div>`
 }
 
-/** `found` is known if one page has all entries. `held` also counts what Skein itself keeps in the space, such as cases of conflicts. */
-function titleOf(space: string, found: number | undefined, held: number | undefined): string {
+/**
+ * `matchCount` is defined only if all matching entries fit on one page. `totalCount` includes Skein's own entries in
+ * the space, such as conflict cases.
+ */
+function titleOf(space: string, matchCount: number | undefined, totalCount: number | undefined): string {
   const { prefix, where } = route.value.query
-  const place = `${prefix ? ` under ${prefix}` : ''}${where ? ` with ${where.replace(':', ' = ')}` : ''}`
-  if (found !== undefined) return `${space} holds ${entriesText(found)}${place}`
-  return place === '' && held !== undefined
-    ? `${space} holds about ${entriesText(held)}`
-    : `Entries of ${space}${place}`
+  const qualifier = `${prefix ? ` under ${prefix}` : ''}${where ? ` with ${where.replace(':', ' = ')}` : ''}`
+  if (matchCount !== undefined) return `${space} holds ${entriesText(matchCount)}${qualifier}`
+  return qualifier === '' && totalCount !== undefined
+    ? `${space} holds about ${entriesText(totalCount)}`
+    : `Entries of ${space}${qualifier}`
 }
 
-/** Typed text is the beginning of a key, or `field = value`. */
+/** The filter field, which accepts a key prefix or `field = value`. */
 function Filter(): VNode {
   const { prefix = '', where = '' } = route.value.query
   const filter = (text: string): void => {
-    const [, field, wanted] = /^([^=]+?)\s*=\s*(.*)$/.exec(text) ?? []
-    if (field === undefined) narrow({ prefix: text, where: undefined })
-    else if (wanted) narrow({ where: `${field}:${wanted}` })
+    const [, field, value] = /^([^=]+?)\s*=\s*(.*)$/.exec(text) ?? []
+    if (field === undefined) replaceQuery({ prefix: text, where: undefined })
+    else if (value) replaceQuery({ where: `${field}:${value}` })
   }
   return html`<${SearchField}
     value=${where ? where.replace(':', ' = ') : prefix}
@@ -126,8 +129,8 @@ function Filter(): VNode {
 function Tree({ all, space }: { readonly all: readonly SpaceStatus[]; readonly space: string }): VNode {
   const { prefix = '' } = route.value.query
   const base = prefix.slice(0, prefix.lastIndexOf('/') + 1)
-  const inside = useAnswer('prefixes', { space, prefix: base }, { everyMs: countEveryMs }).value?.prefixes ?? []
-  const folders = inside.filter((one) => one.prefix.endsWith('/'))
+  const children = useQuery('prefixes', { space, prefix: base }, { everyMs: countEveryMs }).value?.prefixes ?? []
+  const folders = children.filter((child) => child.prefix.endsWith('/'))
   return html`<nav aria-label="Spaces">
     <ul class="tree">
       ${all.map(
@@ -146,11 +149,11 @@ function Tree({ all, space }: { readonly all: readonly SpaceStatus[]; readonly s
                 </li>`
               }
               ${folders.map(
-                (one) =>
+                (folder) =>
                   html`<li class="in">
-                    <a href=${to(['data', space], { prefix: one.prefix })}
-                      >${one.prefix.slice(base.length)}<span
-                        >${number.format(one.entries)}${one.isMore === true ? '+' : ''}</span
+                    <a href=${to(['data', space], { prefix: folder.prefix })}
+                      >${folder.prefix.slice(base.length)}<span
+                        >${number.format(folder.entries)}${folder.isMore === true ? '+' : ''}</span
                       ></a
                     >
                   </li>`,
@@ -163,7 +166,7 @@ function Tree({ all, space }: { readonly all: readonly SpaceStatus[]; readonly s
 
 const parentOf = (prefix: string): string => prefix.slice(0, prefix.slice(0, -1).lastIndexOf('/') + 1)
 
-/** Offers the longest part of the prefix that has entries. */
+/** The empty state of a listing, with a link to the parent prefix. */
 function NoEntries({ space }: { readonly space: string }): VNode {
   const { prefix = '', where } = route.value.query
   const nearest = parentOf(prefix)

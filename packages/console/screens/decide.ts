@@ -1,30 +1,30 @@
 /**
- * The decision: options, their consequences, a reason, and one button that says what it does. Nothing is selected before the
- * user selects it. A selection for an older revision is cleared when the conflict changes.
+ * The decision form: options, their consequences, a reason, and one button that names the action. Nothing is
+ * preselected, and a selection is cleared when the conflict changes to a new revision.
  */
 import { useSignal } from '@preact/signals'
 import type { VNode } from 'preact'
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks'
-import { jsonIn, type Value } from '../../../src/base/value.ts'
+import { tryParseJson, type Value } from '../../../src/base/value.ts'
 import type { Conflict } from '../../../src/conflicts/decide/evidence.ts'
 import type { Choice } from '../../../src/conflicts/record/choice.ts'
 import { choiceText } from '../../../src/conflicts/words.ts'
-import { named } from '../ask-name.ts'
+import { withUserName } from '../ask-name.ts'
 import { useChange } from '../change.ts'
-import { Line, Then, Ways, type Way } from '../form.ts'
+import { TextField, Consequences, RadioOptions, type RadioOption } from '../form.ts'
 import { html } from '../html.ts'
 import { useKeys } from '../keys.ts'
 import { connection } from '../live.ts'
-import { useAnswer } from '../loaded.ts'
-import { mayI } from '../name.ts'
+import { useQuery } from '../loaded.ts'
+import { isUserPermitted } from '../name.ts'
 import { Failure, Mark, Time, count, valueText, type Shape } from '../parts.ts'
 import { go, to } from '../route.ts'
 
-export interface DecisionOption extends Way {
-  /** The button. */
+export interface DecisionOption extends RadioOption {
+  /** The label of the submit button. */
   readonly does: string
   readonly choice: Choice
-  /** The user must add a text: a value, or a receipt. */
+  /** If set, the label of a required text field: a value or a receipt. */
   readonly field?: string
   readonly effects: readonly (readonly [Shape, string])[]
 }
@@ -36,30 +36,30 @@ interface Props {
   readonly hasNext: boolean
 }
 
-interface Decided {
+interface DecisionResponse {
   readonly durable: boolean
   readonly conflict?: Conflict
 }
 
 let lastDecided: Conflict | undefined
 
-/** What was decided on the page before this one, once. */
+/** Returns the conflict that was decided on the previous page, and clears it. */
 export function takeDecided(): Conflict | undefined {
-  const taken = lastDecided
+  const conflict = lastDecided
   lastDecided = undefined
-  return taken
+  return conflict
 }
 
 export function Decide({ conflict, next, hasNext }: Props): VNode {
   const { id, space, revision, state } = conflict
   const options = useOptions(conflict)
-  /** A selection counts only for the revision and the options that were shown then. */
+  /** A selection is valid only for the revision and options that were displayed when it was made. */
   const shown = JSON.stringify([revision, options.map(({ says }) => says)])
   const chosen = useSignal({ key: '', shown })
   const text = useSignal('')
   const reason = useSignal('')
   const isProposal = useSignal(false)
-  const outcome = useSignal<Decided | undefined>(undefined)
+  const outcome = useSignal<DecisionResponse | undefined>(undefined)
   const { run, isBusy, problem } = useChange()
   useEffect(() => {
     if (problem?.code === 'not_entitled') isProposal.value = true
@@ -74,32 +74,38 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
   const canSend = isComplete && !isBusy && connection.value.kind === 'live'
   const decide = async (): Promise<void> => {
     if (option === undefined) return
-    const why = reason.value.trim()
+    const trimmedReason = reason.value.trim()
     const args = {
       conflict: id,
       space,
       revision,
-      choice: filled(option, text.value.trim()),
-      ...(why !== '' && { reason: why }),
+      choice: withUserText(option, text.value.trim()),
+      ...(trimmedReason !== '' && { reason: trimmedReason }),
     }
-    const answer = await run(isProposal.value ? 'propose' : 'resolve', args)
-    if (answer === undefined) return
-    outcome.value = answer
+    const response = await run(isProposal.value ? 'propose' : 'resolve', args)
+    if (response === undefined) return
+    outcome.value = response
     if (isProposal.value || !hasNext) return
     lastDecided = conflict
     next()
   }
-  /** The field that gets the focus when it is drawn. */
+  /** Selector of the field to focus after the next render. */
   const focus = useRef('')
   useLayoutEffect(() => {
     if (focus.current !== '') document.querySelector<HTMLElement>(focus.current)?.focus()
     focus.current = ''
   })
   const missing = useSignal(false)
-  const fieldOf = (one: DecisionOption | undefined): string =>
-    one === undefined ? '.way input' : one.field !== undefined ? '#text' : one.choice.kind === 'dismiss' ? '#why' : ''
+  const fieldOf = (selected: DecisionOption | undefined): string =>
+    selected === undefined
+      ? '.way input'
+      : selected.field !== undefined
+        ? '#text'
+        : selected.choice.kind === 'dismiss'
+          ? '#why'
+          : ''
   const send = (): void => {
-    if (canSend) return named(() => void decide())
+    if (canSend) return withUserName(() => void decide())
     if (isComplete) return
     missing.value = true
     focus.current = option?.field !== undefined && text.value.trim() !== '' ? '#why' : fieldOf(option)
@@ -116,12 +122,14 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
     state === 'settled'
       ? {}
       : {
-          ...Object.fromEntries(options.map((one) => [one.key, { says: one.says, press: press(one) }])),
+          ...Object.fromEntries(
+            options.map((candidate) => [candidate.key, { says: candidate.says, press: press(candidate) }]),
+          ),
           'Ctrl+Enter': { says: 'decide', press: send },
         },
   )
   if (state === 'settled') return html`<${Settled} conflict=${conflict} isMine=${outcome.value !== undefined} />`
-  if (!mayI('resolve'))
+  if (!isUserPermitted('resolve'))
     return html`<div class="panel">
       <h2>You cannot decide this</h2>
       <p class="soft">Your token lacks the right <code>resolve</code> for its entries.</p>
@@ -135,11 +143,11 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
       </p>`
     }
     ${problem && html`<${Failure} problem=${problem} />`}
-    <${Ways} legend="Decision" of=${options} chosen=${option?.key} choose=${select} />
+    <${RadioOptions} legend="Decision" of=${options} chosen=${option?.key} choose=${select} />
     <${Proposals} conflict=${conflict} />
-    ${option?.field && html`<${Line} id="text" label=${option.field} value=${text.value} set=${(typed: string) => (text.value = typed)} />`}
-    ${option && html`<${Then} of=${option.effects} />`}
-    <${Line}
+    ${option?.field && html`<${TextField} id="text" label=${option.field} value=${text.value} set=${(typed: string) => (text.value = typed)} />`}
+    ${option && html`<${Consequences} of=${option.effects} />`}
+    <${TextField}
       id="why"
       label=${['Reason, for the record', option?.choice.kind !== 'dismiss' && html` <span class="faint">(optional)</span>`]}
       value=${reason.value}
@@ -158,24 +166,26 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
   </form>`
 }
 
-/** The choice with the text of the user in it. */
-function filled({ choice, field, key }: DecisionOption, text: string): Choice {
+/** Returns the option's choice with the user's text filled in. */
+function withUserText({ choice, field, key }: DecisionOption, text: string): Choice {
   if (field === undefined) return choice
-  if (choice.value === undefined) return { ...choice, value: key === 'v' ? jsonOr(text) : text }
+  if (choice.value === undefined) return { ...choice, value: key === 'v' ? parseJsonOrString(text) : text }
   return { ...choice, value: `${valueText(choice.value)} ${text}` }
 }
 
-function jsonOr(text: string): Value {
-  const value = jsonIn(text)
+function parseJsonOrString(text: string): Value {
+  const value = tryParseJson(text)
   return value === undefined ? text : (value as Value)
 }
 
 export function useOptions(conflict: Conflict): readonly DecisionOption[] {
-  const actions = useAnswer('conflictActions').value?.actions
-  return conflict.task === undefined ? ofSides(conflict, actions?.map(({ name }) => name) ?? []) : ofTask(conflict)
+  const actions = useQuery('conflictActions').value?.actions
+  return conflict.task === undefined
+    ? sideOptions(conflict, actions?.map(({ name }) => name) ?? [])
+    : escalationOptions(conflict)
 }
 
-function ofTask({ task }: Conflict): readonly DecisionOption[] {
+function escalationOptions({ task }: Conflict): readonly DecisionOption[] {
   const all = task?.question?.answers ?? []
   if (all.length === 0) {
     const effects = [['ok', 'The task is done, with this as its result.']] as const
@@ -191,8 +201,8 @@ function ofTask({ task }: Conflict): readonly DecisionOption[] {
       },
     ]
   }
-  return all.map(({ answer, when, effect, acts, takesReceipt, isRecommended }, at) => ({
-    key: `${at + 1}`,
+  return all.map(({ answer, when, effect, acts, takesReceipt, isRecommended }, index) => ({
+    key: `${index + 1}`,
     says: when ?? answer,
     more: `${isRecommended === true ? 'Recommended. ' : ''}${effect}`,
     does: `Answer “${answer}”`,
@@ -202,19 +212,19 @@ function ofTask({ task }: Conflict): readonly DecisionOption[] {
   }))
 }
 
-const mostPicks = 9
+const maxPicks = 9
 
-function ofSides(
+function sideOptions(
   { branches, takesPick, takesValue, safe, duplicateRisk }: Conflict,
   actions: readonly string[],
 ): readonly DecisionOption[] {
-  const free = safe === 'hold' ? ([['ok', 'Programs can write to it again.']] as const) : []
-  const outside =
+  const unblockEffects = safe === 'hold' ? ([['ok', 'Programs can write to it again.']] as const) : []
+  const externalEffects =
     duplicateRisk === 'high' ? ([['warn', 'Effects of the other side outside are not undone.']] as const) : []
   const picks = takesPick
-    ? branches.slice(0, mostPicks).map(({ dot, agent }, at): DecisionOption => {
-        const side = at + 1
-        const effects = [['ok', `The entry keeps what ${agent} wrote.`], ...outside, ...free] as const
+    ? branches.slice(0, maxPicks).map(({ dot, agent }, index): DecisionOption => {
+        const side = index + 1
+        const effects = [['ok', `The entry keeps what ${agent} wrote.`], ...externalEffects, ...unblockEffects] as const
         return {
           key: `${side}`,
           says: `Side ${side} holds`,
@@ -225,18 +235,18 @@ function ofSides(
         }
       })
     : []
-  // An action undoes what one side did outside. The keys continue after the sides.
+  // An action compensates for one side's external effect. Its shortcuts continue the numbering of the sides.
   const undo = (duplicateRisk === 'high' ? actions : []).flatMap((action) =>
-    branches.map((branch, at) => ({ action, branch, side: at + 1 })),
+    branches.map((branch, index) => ({ action, branch, side: index + 1 })),
   )
-  const undos = undo.slice(0, mostPicks - picks.length).map(({ action, branch, side }, at): DecisionOption => {
+  const undos = undo.slice(0, maxPicks - picks.length).map(({ action, branch, side }, index): DecisionOption => {
     const effects = [
       ['warn', `The action “${action}” runs once. It acts outside, and cannot be undone here.`],
-      ...free,
+      ...unblockEffects,
     ] as const
     const choice = { kind: 'compensate', action, branch: branch.dot } as const
     return {
-      key: `${picks.length + at + 1}`,
+      key: `${picks.length + index + 1}`,
       says: `Undo side ${side}`,
       more: `by “${action}”`,
       does: `Undo side ${side} by “${action}”`,
@@ -253,7 +263,7 @@ function ofSides(
       says: both,
       does: 'Keep all sides',
       choice: { kind: 'keep-both' },
-      effects: [['ok', 'Nothing is changed or undone.'], ...free],
+      effects: [['ok', 'Nothing is changed or undone.'], ...unblockEffects],
     },
     ...(takesValue
       ? [
@@ -263,7 +273,7 @@ function ofSides(
             does: 'Write this value',
             field: 'The value, as JSON or a text',
             choice: { kind: 'write' },
-            effects: [['ok', 'The value replaces all sides.'], ...free],
+            effects: [['ok', 'The value replaces all sides.'], ...unblockEffects],
           } as const,
         ]
       : []),
@@ -273,7 +283,7 @@ function ofSides(
       more: 'Needs a reason',
       does: 'Dismiss the conflict',
       choice: { kind: 'dismiss' },
-      effects: [['ok', 'Nothing is changed or undone.'], ...free],
+      effects: [['ok', 'Nothing is changed or undone.'], ...unblockEffects],
     },
   ]
 }

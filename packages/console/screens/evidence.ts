@@ -1,4 +1,4 @@
-/** What a decision is based on: both sides beside each other, or the task that asks, and what happened around it. */
+/** The evidence for a decision: the sides next to each other, or the escalated task, and the surrounding history. */
 import type { VNode } from 'preact'
 import type { BranchEvidence, Conflict, Difference } from '../../../src/conflicts/decide/evidence.ts'
 import { currentText, isSameDot } from '../../../src/conflicts/words.ts'
@@ -6,17 +6,17 @@ import type { ConflictHistoryItem } from '../../../src/node/conflicts/node-confl
 import { historyTexts } from '../../../src/crdt/handles/history-text.ts'
 import { attemptRow } from '../../../src/service/words/tasks.ts'
 import { html } from '../html.ts'
-import { useAnswer } from '../loaded.ts'
+import { useQuery } from '../loaded.ts'
 import { Time, ValueBlock, count, valueText } from '../parts.ts'
 import { to } from '../route.ts'
 import { FactTable } from '../told.ts'
 
 const useHistory = ({ id, space }: Conflict): readonly ConflictHistoryItem[] | undefined =>
-  useAnswer('conflictHistory', { conflict: id, space }, { after: [{ do: 'watchConflicts' }] }).value?.items
+  useQuery('conflictHistory', { conflict: id, space }, { after: [{ do: 'watchConflicts' }] }).value?.items
 
 export function ConflictEvidence({ conflict }: { readonly conflict: Conflict }): VNode {
   const items = useHistory(conflict)
-  if (conflict.kind === 'question') return html`<${Asking} conflict=${conflict} />`
+  if (conflict.kind === 'question') return html`<${EscalationEvidence} conflict=${conflict} />`
   return html`<div>
     <${Sides} conflict=${conflict} items=${items ?? []} />
     ${conflict.more && html`<p class="soft small">There were more sides than are kept.</p>`}
@@ -24,20 +24,20 @@ export function ConflictEvidence({ conflict }: { readonly conflict: Conflict }):
   </div>`
 }
 
-const wrote = (difference: Difference, { dot }: BranchEvidence): string => {
-  const own = difference.branches.find((one) => isSameDot(one.dot, dot))
-  if (own === undefined) return '–'
-  if (own.act === 'delete' || own.act === 'drop') return 'deleted'
-  return own.value === undefined ? 'changed' : valueText(own.value)
+const writtenText = (difference: Difference, { dot }: BranchEvidence): string => {
+  const write = difference.branches.find((branch) => isSameDot(branch.dot, dot))
+  if (write === undefined) return '–'
+  if (write.act === 'delete' || write.act === 'drop') return 'deleted'
+  return write.value === undefined ? 'changed' : valueText(write.value)
 }
 
-function placeOf({ key, path }: Difference, { keys }: Conflict): string {
+function fieldLabel({ key, path }: Difference, { keys }: Conflict): string {
   const field =
     path === null ? 'value' : Array.isArray(path) ? path.map(valueText).join('.') || 'value' : valueText(path)
   return keys.length > 1 ? `${key} ${field}` : field
 }
 
-/** A number for each side. The first is filled, the others are hollow. */
+/** The numbered badge of a side. The first is filled, the others are outlined. */
 function Side({ number }: { readonly number: number }): VNode {
   return html`<span class=${`no ${number === 1 ? '' : 'two'}`}>${number}</span>`
 }
@@ -50,10 +50,10 @@ function Sides({
   readonly items: readonly ConflictHistoryItem[]
 }): VNode {
   const { branches, differences } = conflict
-  const apart = differences.filter(({ agreed }) => !agreed)
+  const differing = differences.filter(({ agreed }) => !agreed)
   const equal = differences.filter(({ agreed }) => agreed)
-  const row = (name: string, cell: (branch: BranchEvidence) => unknown, isApart = false): VNode =>
-    html`<tr class=${isApart ? 'apart' : ''}>
+  const row = (name: string, cell: (branch: BranchEvidence) => unknown, isDiffering = false): VNode =>
+    html`<tr class=${isDiffering ? 'apart' : ''}>
       <th scope="row">${name}</th>
       ${branches.map((branch) => html`<td>${cell(branch)}</td>`)}
     </tr>`
@@ -62,17 +62,17 @@ function Sides({
       <thead>
         <tr>
           <td></td>
-          ${branches.map(({ agent }, at) => html`<th scope="col"><${Side} number=${at + 1} /> ${agent}</th>`)}
+          ${branches.map(({ agent }, index) => html`<th scope="col"><${Side} number=${index + 1} /> ${agent}</th>`)}
         </tr>
       </thead>
       <tbody>
-        ${apart.map((one) => row(placeOf(one, conflict), (branch) => html`<code>${wrote(one, branch)}</code>`, true))}
+        ${differing.map((difference) => row(fieldLabel(difference, conflict), (branch) => html`<code>${writtenText(difference, branch)}</code>`, true))}
         ${branches.some(({ reason }) => reason !== undefined) && row('why', ({ reason }) => reason ?? 'not said')}
         ${row('when', ({ at }) => html`<${Time} at=${at} />`)}
         ${row('had seen', (branch) => seenText(branch, conflict, items))}
         ${
           conflict.state === 'open' &&
-          apart.some(({ current }) => current.length > 0) &&
+          differing.some(({ current }) => current.length > 0) &&
           html`<tr class="soft">
             <th scope="row">now</th>
             <td colspan=${branches.length}>${currentText(conflict)}</td>
@@ -83,7 +83,7 @@ function Sides({
           html`<tr class="soft">
             <th scope="row">in both</th>
             <td colspan=${branches.length}>
-              ${equal.map((one) => `${placeOf(one, conflict)} ${wrote(one, branches[0] as BranchEvidence)}`).join(', ')}
+              ${equal.map((difference) => `${fieldLabel(difference, conflict)} ${writtenText(difference, branches[0] as BranchEvidence)}`).join(', ')}
             </td>
           </tr>`
         }
@@ -92,23 +92,28 @@ function Sides({
   </div>`
 }
 
-/** Which other sides a writer knew. */
+/** Describes which earlier changes and other sides a writer had seen. */
 function seenText(branch: BranchEvidence, { branches }: Conflict, items: readonly ConflictHistoryItem[]): string {
   const seen = (item: ConflictHistoryItem): boolean => item.seenBy.some((dot) => isSameDot(dot, branch.dot))
-  const known = items.filter(seen)
-  const sides = branches.flatMap(({ dot }, at) => (known.some((item) => isSameDot(item.dot, dot)) ? [at + 1] : []))
-  const others = branches.flatMap(({ dot }, at) =>
-    isSameDot(dot, branch.dot) || sides.includes(at + 1) ? [] : [at + 1],
+  const seenItems = items.filter(seen)
+  const sides = branches.flatMap(({ dot }, index) =>
+    seenItems.some((item) => isSameDot(item.dot, dot)) ? [index + 1] : [],
+  )
+  const others = branches.flatMap(({ dot }, index) =>
+    isSameDot(dot, branch.dot) || sides.includes(index + 1) ? [] : [index + 1],
   )
   if (items.length === 0) return 'unknown: the history has left the log'
-  const before = known.length - sides.length
-  const what = [before > 0 ? count(before, 'earlier change') : '', sides.length > 0 ? `side ${sides.join(', ')}` : '']
-  const text = what.filter((one) => one !== '').join(' and ')
+  const before = seenItems.length - sides.length
+  const phrases = [
+    before > 0 ? count(before, 'earlier change') : '',
+    sides.length > 0 ? `side ${sides.join(', ')}` : '',
+  ]
+  const text = phrases.filter((phrase) => phrase !== '').join(' and ')
   if (text === '') return 'nothing of the others'
   return others.length === 0 ? text : `${text}, not side ${others.join(', ')}`
 }
 
-function Asking({ conflict }: { readonly conflict: Conflict }): VNode {
+function EscalationEvidence({ conflict }: { readonly conflict: Conflict }): VNode {
   const { task, space, branches } = conflict
   if (task === undefined) {
     return html`<div>
@@ -119,8 +124,8 @@ function Asking({ conflict }: { readonly conflict: Conflict }): VNode {
     </div>`
   }
   const { look, duplicateRisk, why } = task.question ?? {}
-  // The input of a question about a thing only repeats its text.
-  const isShown = why === 'ask' && look?.shows !== undefined
+  // The input of an escalation about a resource only repeats its text, so it is omitted.
+  const hidesInput = why === 'ask' && look?.shows !== undefined
   return html`<div>
     ${duplicateRisk === 'high' && why === 'unknown' && html`<p class="says"><b>It may have happened already.</b> A wrong answer does it twice.</p>`}
     <dl class="facts2">
@@ -143,9 +148,9 @@ function Asking({ conflict }: { readonly conflict: Conflict }): VNode {
       )}
       <dt>task</dt>
       <dd><a class="link" href=${to(['work', space, task.id])}>${task.id}</a> in ${space}</dd>
-      ${(isShown ? [] : (task.question?.inputs ?? [task.input])).map(
-        (input, at, all) =>
-          html`<dt>input${all.length > 1 && ` ${at + 1}`}</dt>
+      ${(hidesInput ? [] : (task.question?.inputs ?? [task.input])).map(
+        (input, index, all) =>
+          html`<dt>input${all.length > 1 && ` ${index + 1}`}</dt>
             <dd><${ValueBlock} of=${input} /></dd>`,
       )}
       ${
@@ -158,15 +163,15 @@ function Asking({ conflict }: { readonly conflict: Conflict }): VNode {
   </div>`
 }
 
-const mostItems = 20
+const maxItems = 20
 
-/** Changes of its entries before and after the sides, and how often the same thing happened. */
-export function Around({ conflict }: { readonly conflict: Conflict }): VNode | null {
+/** Shows the changes to the conflict's entries before and after its sides, and how often similar conflicts occurred. */
+export function SurroundingHistory({ conflict }: { readonly conflict: Conflict }): VNode | null {
   const items = useHistory(conflict)
   const { keys, space, alike, kind } = conflict
   if (kind === 'question' || items === undefined) return null
   const texts = historyTexts(items)
-  const shown = items.map((item, at) => ({ item, text: texts[at] })).slice(-mostItems)
+  const recent = items.map((item, index) => ({ item, text: texts[index] })).slice(-maxItems)
   return html`<section class="after">
     <div class="section">
       <h2>What happened around it</h2>
@@ -174,7 +179,7 @@ export function Around({ conflict }: { readonly conflict: Conflict }): VNode | n
     </div>
     <table class="stack">
       <tbody>
-        ${shown.map(
+        ${recent.map(
           ({ item, text }) =>
             html`<tr>
               <td class="faint"><${Time} at=${item.at} /></td>
@@ -191,7 +196,9 @@ export function Around({ conflict }: { readonly conflict: Conflict }): VNode | n
 
 function knownTo({ dot, seenBy, isBranch }: ConflictHistoryItem, { branches }: Conflict): string {
   if (isBranch) return `side ${branches.findIndex((branch) => isSameDot(branch.dot, dot)) + 1}`
-  const sides = branches.flatMap((branch, at) => (seenBy.some((one) => isSameDot(one, branch.dot)) ? [at + 1] : []))
+  const sides = branches.flatMap((branch, index) =>
+    seenBy.some((seenDot) => isSameDot(seenDot, branch.dot)) ? [index + 1] : [],
+  )
   if (sides.length === branches.length) return 'known to all sides'
   return sides.length === 0 ? 'known to no side' : `known to side ${sides.join(', ')}`
 }

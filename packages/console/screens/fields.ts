@@ -1,24 +1,32 @@
-/** The fields of a thing outside: as wanted, as last agreed, and as each system shows them. */
+/**
+ * Compares the fields of an external resource: desired state, last synced baseline, and the state observed by each
+ * adapter.
+ */
 import type { VNode } from 'preact'
-import type { ThingDetails } from '../../world/thing.ts'
+import type { ResourceDetails } from '../../world/thing.ts'
 import { html } from '../html.ts'
 import { Time, valueText } from '../parts.ts'
 
 type Values = Readonly<Record<string, unknown>>
-/** Without values, the thing is not there. */
+/** `values` is undefined if the resource does not exist. */
 type Column = readonly [title: string, values: Values | undefined]
 
-export function FieldTable({ of: { wanted, agreed, seen, seenAt } }: { readonly of: ThingDetails }): VNode {
-  const systems = Object.entries(seen).flatMap(([system, found]): readonly Column[] =>
-    found.length === 0 ? [[`In ${system}`, undefined]] : found.map(({ id, fields }) => [`In ${system}: ${id}`, fields]),
+export function FieldTable({ of: { wanted, agreed, seen, seenAt } }: { readonly of: ResourceDetails }): VNode {
+  const observedColumns = Object.entries(seen).flatMap(([system, resources]): readonly Column[] =>
+    resources.length === 0
+      ? [[`In ${system}`, undefined]]
+      : resources.map(({ id, fields }) => [`In ${system}: ${id}`, fields]),
   )
   const names = [
-    ...new Set([wanted, agreed, ...systems.map(([, values]) => values)].flatMap((one) => Object.keys(one ?? {}))),
+    ...new Set(
+      [wanted, agreed, ...observedColumns.map(([, values]) => values)].flatMap((values) => Object.keys(values ?? {})),
+    ),
   ].sort()
-  const cell = (name: string, values: Values | undefined, isSystem = false): VNode => {
+  const cell = (name: string, values: Values | undefined, isObserved = false): VNode => {
     const text = values?.[name] === undefined ? undefined : valueText(values[name])
-    const isOff = isSystem && text !== undefined && wanted?.[name] !== undefined && text !== valueText(wanted[name])
-    return html`<td class=${isOff ? 'off' : text === undefined ? 'faint' : undefined}>${text ?? '–'}</td>`
+    const hasDrifted =
+      isObserved && text !== undefined && wanted?.[name] !== undefined && text !== valueText(wanted[name])
+    return html`<td class=${hasDrifted ? 'off' : text === undefined ? 'faint' : undefined}>${text ?? '–'}</td>`
   }
   const exists = (values: Values | undefined): string => (values === undefined ? 'no' : 'yes')
   return html`<div class="section">
@@ -34,7 +42,7 @@ export function FieldTable({ of: { wanted, agreed, seen, seenAt } }: { readonly 
             <th><span class="sr">Field</span></th>
             <th>Wanted</th>
             <th>Last agreed</th>
-            ${systems.map(([title]) => html`<th>${title}</th>`)}
+            ${observedColumns.map(([title]) => html`<th>${title}</th>`)}
           </tr>
         </thead>
         <tbody>
@@ -42,13 +50,13 @@ export function FieldTable({ of: { wanted, agreed, seen, seenAt } }: { readonly 
             <td>exists</td>
             <td>${exists(wanted)}</td>
             <td></td>
-            ${systems.map(([, values]) => html`<td class=${exists(values) === exists(wanted) ? undefined : 'off'}>${exists(values)}</td>`)}
+            ${observedColumns.map(([, values]) => html`<td class=${exists(values) === exists(wanted) ? undefined : 'off'}>${exists(values)}</td>`)}
           </tr>
           ${names.map(
             (name) =>
               html`<tr key=${name}>
                 <td>${name}</td>
-                ${cell(name, wanted)}${cell(name, agreed)}${systems.map(([, values]) => cell(name, values, true))}
+                ${cell(name, wanted)}${cell(name, agreed)}${observedColumns.map(([, values]) => cell(name, values, true))}
               </tr>`,
           )}
         </tbody>

@@ -1,4 +1,4 @@
-/** Fleet: all agents with their states, and all nodes with what they lack. */
+/** The fleet screen: all agents with their states, and all nodes with their replication lag. */
 import { useSignal } from '@preact/signals'
 import type { VNode } from 'preact'
 import type { AgentPage, AgentState, AgentView } from '../../agents/agent-view.ts'
@@ -6,30 +6,40 @@ import type { NodeView } from '../../../src/service/service.ts'
 import { agentStateMarks } from '../agents.ts'
 import { html } from '../html.ts'
 import { useKeys } from '../keys.ts'
-import { useAnswer } from '../loaded.ts'
-import { Answered, Empty, Heading, StateLabel, TerminalCommand, ValueBlock, count, thead, spanText } from '../parts.ts'
-import { moment, narrow, route, to } from '../route.ts'
+import { useQuery } from '../loaded.ts'
+import {
+  QueryResult,
+  Empty,
+  Heading,
+  StateLabel,
+  TerminalCommand,
+  ValueBlock,
+  count,
+  thead,
+  spanText,
+} from '../parts.ts'
+import { moment, replaceQuery, route, to } from '../route.ts'
 import { Pager, usePages, useRowKeys } from '../rows.ts'
 import { nodeNow } from '../live.ts'
-import { Nodes, Verify, WriteStatus, nameIn } from './nodes.ts'
+import { Nodes, Verify, WriteStatus, nodeDisplayName } from './nodes.ts'
 
 const everyMs = 2_000
-const rowsAtOnce = 50
+const pageSize = 50
 
 export function FleetScreen(): VNode {
   const state = route.value.query['state'] as AgentState | undefined
-  const agents = usePages('agents', { state, limit: rowsAtOnce }, { everyMs })
-  const status = useAnswer('status', {}, { everyMs })
+  const agents = usePages('agents', { state, limit: pageSize }, { everyMs })
+  const status = useQuery('status', {}, { everyMs })
   const isVerifying = useSignal(false)
   const verify = (): void => void (isVerifying.value = moment() === undefined)
   const filter = (): void => {
     const counts = agents.value?.counts
-    const shown = agentStateMarks.filter(({ state }) => (counts?.[state] ?? 0) > 0)
-    narrow({ state: shown[shown.findIndex((one) => one.state === state) + 1]?.state })
+    const populated = agentStateMarks.filter(({ state }) => (counts?.[state] ?? 0) > 0)
+    replaceQuery({ state: populated[populated.findIndex((mark) => mark.state === state) + 1]?.state })
   }
   useRowKeys()
   useKeys({ v: { says: 'compare all nodes', press: verify }, f: { says: 'next filter', press: filter } })
-  return html`<${Answered} from=${agents}>
+  return html`<${QueryResult} from=${agents}>
       ${({ agents: rows, counts }: AgentPage) =>
         html`<${Heading}
             title=${`${count(sum(counts), 'agent')} on ${count(1 + (status.value?.peers.length ?? 0), 'node')}`}
@@ -44,8 +54,8 @@ export function FleetScreen(): VNode {
               }
             </div>
             <aside class="rail">
-              <${Answered} from=${status}>
-                ${(now: NodeView) => html`<${Nodes} of=${now} /><${WriteStatus} of=${now} verify=${verify} />`}
+              <${QueryResult} from=${status}>
+                ${(view: NodeView) => html`<${Nodes} of=${view} /><${WriteStatus} of=${view} verify=${verify} />`}
               <//>
               <section>
                 <${TerminalCommand} words=${['skein', 'agents', ...(state === undefined ? [] : ['--state', state])]} />
@@ -56,7 +66,8 @@ export function FleetScreen(): VNode {
     ${isVerifying.value && html`<${Verify} close=${() => void (isVerifying.value = false)} />`}`
 }
 
-const sum = (counts: AgentPage['counts']): number => Object.values(counts).reduce((all, one) => all + one, 0)
+const sum = (counts: AgentPage['counts']): number =>
+  Object.values(counts).reduce((total, stateCount) => total + stateCount, 0)
 
 function Filter({
   counts,
@@ -66,7 +77,12 @@ function Filter({
   readonly chosen: AgentState | undefined
 }): VNode {
   const chip = (state: AgentState | undefined, number: number, content: unknown): VNode =>
-    html`<button type="button" class="chip" aria-pressed=${String(chosen === state)} onClick=${() => narrow({ state })}>
+    html`<button
+      type="button"
+      class="chip"
+      aria-pressed=${String(chosen === state)}
+      onClick=${() => replaceQuery({ state })}
+    >
       ${content} ${number}
     </button>`
   return html`<div class="filters" role="group" aria-label="State">
@@ -77,7 +93,7 @@ function Filter({
   </div>`
 }
 
-/** The agents of the fleet, or of a node. */
+/** A table of the agents of the fleet, or of one node. */
 export function AgentTable({
   agents,
   status,
@@ -101,7 +117,7 @@ function Row({
   readonly of: AgentView
   readonly status: NodeView | undefined
 }): VNode {
-  const { shape, says } = agentStateMarks.find((one) => one.state === state) ?? { shape: 'away', says: state }
+  const { shape, says } = agentStateMarks.find((mark) => mark.state === state) ?? { shape: 'away', says: state }
   const sinceMs = since ?? task?.since
   return html`<tr>
     <td>
@@ -115,18 +131,18 @@ function Row({
     </td>
     <td class="r num lo">${sinceMs === undefined ? '' : spanText(nodeNow() - sinceMs)}</td>
     <td class="soft num lo">
-      ${node === undefined ? 'unknown' : html`<a class="link" href=${to(['node', node])}>${nameIn(status, node)}</a>`}
+      ${node === undefined ? 'unknown' : html`<a class="link" href=${to(['node', node])}>${nodeDisplayName(status, node)}</a>`}
     </td>
   </tr>`
 }
 
-const reporting = `const node = await openNode({ dir: 'data', agent: 'billing-7' })
+const presenceExample = `const node = await openNode({ dir: 'data', agent: 'billing-7' })
 const { presence } = node.space('fleet')
 await presence.keep({ doing: 'invoices' }, { signal })`
 
 function NoAgents(): VNode {
   return html`<${Empty} title="How agents report">
     <p>An agent is listed while it is present in a space, or works on a task:</p>
-    <${ValueBlock} of=${reporting} />
+    <${ValueBlock} of=${presenceExample} />
   <//>`
 }

@@ -1,17 +1,26 @@
-/** Decisions: those that are open, and those that were settled. */
+/** The inbox: open and closed conflicts. */
 import { useSignal } from '@preact/signals'
 import type { VNode } from 'preact'
 import type { Conflict } from '../../../src/conflicts/decide/evidence.ts'
-import { named } from '../ask-name.ts'
+import { withUserName } from '../ask-name.ts'
 import { useChange } from '../change.ts'
-import { detailOf, isUrgent, alikeKey, markOf, mostOpen, titleOf, useOpen, type OpenConflicts } from '../conflict.ts'
+import {
+  detailOf,
+  isUrgent,
+  similarityKeyOf,
+  markOf,
+  maxOpenConflicts,
+  titleOf,
+  useOpenConflicts,
+  type OpenConflicts,
+} from '../conflict.ts'
 import { Dialog } from '../dialog.ts'
 import { html } from '../html.ts'
 import { useKeys } from '../keys.ts'
 import { nodeNow } from '../live.ts'
-import { useAnswer } from '../loaded.ts'
-import { mayI, myName } from '../name.ts'
-import { Answered, TerminalCommand, Empty, Failure, Heading, Mark, Time, count } from '../parts.ts'
+import { useQuery } from '../loaded.ts'
+import { isUserPermitted, myName } from '../name.ts'
+import { QueryResult, TerminalCommand, Empty, Failure, Heading, Mark, Time, count } from '../parts.ts'
 import { go, moment, route, to } from '../route.ts'
 
 type Tab = 'people' | 'mine' | 'snoozed' | 'others' | 'settled'
@@ -25,17 +34,17 @@ const tabs: Readonly<Record<Tab, { readonly says: string; readonly has: (conflic
 }
 
 const after = [{ do: 'watchConflicts' }]
-const settledSize = 50
+const maxClosedRows = 50
 
 export function InboxScreen(): VNode {
   const chosen = route.value.query['tab'] ?? ''
   const tab = (Object.hasOwn(tabs, chosen) ? chosen : 'people') as Tab
-  const open = useOpen()
-  const others = useOpen(tab === 'snoozed' || tab === 'others', 'others')
+  const open = useOpenConflicts()
+  const others = useOpenConflicts(tab === 'snoozed' || tab === 'others', 'others')
   const shown = tab === 'snoozed' || tab === 'others' ? others : open
-  return html`<${Answered} from=${open}>
+  return html`<${QueryResult} from=${open}>
       ${({ conflicts }: OpenConflicts) => {
-        const urgent = conflicts.filter((one) => isUrgent(one, nodeNow())).length
+        const urgent = conflicts.filter((conflict) => isUrgent(conflict, nodeNow())).length
         const due =
           urgent === 0 ? '' : `, ${urgent === conflicts.length ? '' : `${urgent} of them `}due within 15 minutes`
         const title = `${count(conflicts.length, 'decision')} ${conflicts.length === 1 ? 'waits' : 'wait'}${due}`
@@ -53,7 +62,7 @@ export function InboxScreen(): VNode {
     ${
       tab === 'settled'
         ? html`<${Settled} />`
-        : html`<${Answered} from=${shown}>
+        : html`<${QueryResult} from=${shown}>
             ${({ conflicts, cursor }: OpenConflicts) =>
               html`<${List} key=${tab} conflicts=${conflicts.filter(tabs[tab].has)} tab=${tab} />
                 ${cursor !== undefined && html`<p class="more">These are the first ${conflicts.length}. The command lists all.</p>`}`}
@@ -65,84 +74,87 @@ export function InboxScreen(): VNode {
 const settledAt = ({ decisions, raisedAt }: Conflict): number => decisions.at(-1)?.at ?? raisedAt
 
 function Settled(): VNode {
-  const settled = useAnswer('conflicts', { state: 'settled', limit: mostOpen }, { after })
-  return html`<${Answered} from=${settled}>
+  const settled = useQuery('conflicts', { state: 'settled', limit: maxOpenConflicts }, { after })
+  return html`<${QueryResult} from=${settled}>
     ${({ conflicts }: OpenConflicts) => {
-      const newest = conflicts.toSorted((a, b) => settledAt(b) - settledAt(a)).slice(0, settledSize)
+      const newest = conflicts.toSorted((a, b) => settledAt(b) - settledAt(a)).slice(0, maxClosedRows)
       return html`<${List} conflicts=${newest} tab="settled" />
-        ${conflicts.length > settledSize && html`<p class="more">There are more. <a class="link" href=${to(['audit'], { show: 'decisions' })}>All decisions</a></p>`}`
+        ${conflicts.length > maxClosedRows && html`<p class="more">There are more. <a class="link" href=${to(['audit'], { show: 'decisions' })}>All decisions</a></p>`}`
     }}
   <//>`
 }
 
-/** Above this number, conflicts of one rule about one kind of entry share a row. */
-const mostAlike = 5
+/** Groups of similar conflicts that are larger than this collapse into one row. */
+const maxUngrouped = 5
 
 function List({ conflicts, tab }: { readonly conflicts: readonly Conflict[]; readonly tab: Tab }): VNode {
   const chosenId = useSignal('')
   const snoozing = useSignal<Conflict | undefined>(undefined)
   const { run, problem } = useChange()
-  const groups = Map.groupBy(conflicts, alikeKey)
-  const isFolded = (one: Conflict): boolean => (groups.get(alikeKey(one))?.length ?? 0) > mostAlike
-  const rows = conflicts.filter((one) => !isFolded(one) || groups.get(alikeKey(one))?.[0] === one)
-  const at = Math.max(
+  const groups = Map.groupBy(conflicts, similarityKeyOf)
+  const isCollapsed = (conflict: Conflict): boolean =>
+    (groups.get(similarityKeyOf(conflict))?.length ?? 0) > maxUngrouped
+  const rows = conflicts.filter(
+    (conflict) => !isCollapsed(conflict) || groups.get(similarityKeyOf(conflict))?.[0] === conflict,
+  )
+  const index = Math.max(
     0,
     rows.findIndex(({ id }) => id === chosenId.value),
   )
-  const chosen = rows[at]
+  const chosen = rows[index]
   const move = (by: number) => () => {
-    const next = Math.max(0, Math.min(rows.length - 1, at + by))
+    const next = Math.max(0, Math.min(rows.length - 1, index + by))
     chosenId.value = rows[next]?.id ?? ''
     document.querySelectorAll('.inbox > li')[next]?.scrollIntoView({ block: 'nearest' })
   }
-  const open = (one: Conflict | undefined): void => {
-    if (one === undefined) return
-    go(to([isFolded(one) ? 'alike' : 'conflict', one.id], { space: one.space }))
+  const open = (conflict: Conflict | undefined): void => {
+    if (conflict === undefined) return
+    go(to([isCollapsed(conflict) ? 'alike' : 'conflict', conflict.id], { space: conflict.space }))
   }
-  /** A row that stands for several conflicts shows them first. */
-  const withChosen = (change: (one: Conflict) => void) => (): void => {
-    if (chosen === undefined || isFolded(chosen)) open(chosen)
+  /** For a collapsed row, opens the group instead of applying the action. */
+  const withChosen = (change: (conflict: Conflict) => void) => (): void => {
+    if (chosen === undefined || isCollapsed(chosen)) open(chosen)
     else change(chosen)
   }
   const assign = ({ id, space }: Conflict): void =>
-    named(() => void run('assign', { conflict: id, space, to: myName() }))
+    withUserName(() => void run('assign', { conflict: id, space, to: myName() }))
   useKeys({
     j: { says: 'next', press: move(1) },
     k: { says: 'previous', press: move(-1) },
     Enter: { says: 'open', press: () => open(chosen) },
     ...(tab !== 'settled' &&
-      mayI('resolve') && {
+      isUserPermitted('resolve') && {
         a: { says: 'assign to me', press: withChosen(assign) },
-        s: { says: 'snooze', press: withChosen((one) => (snoozing.value = one)) },
+        s: { says: 'snooze', press: withChosen((conflict) => (snoozing.value = conflict)) },
       }),
   })
-  if (conflicts.length === 0) return html`<${Nothing} tab=${tab} />`
+  if (conflicts.length === 0) return html`<${EmptyTab} tab=${tab} />`
   return html`${problem && html`<${Failure} problem=${problem} />`}
     <ul class="inbox">
-      ${rows.map((one) => html`<${Row} key=${one.id} conflict=${one} isChosen=${one === chosen} alike=${isFolded(one) ? (groups.get(alikeKey(one))?.length ?? 0) : 1} />`)}
+      ${rows.map((conflict) => html`<${Row} key=${conflict.id} conflict=${conflict} isChosen=${conflict === chosen} alike=${isCollapsed(conflict) ? (groups.get(similarityKeyOf(conflict))?.length ?? 0) : 1} />`)}
     </ul>
     ${snoozing.value !== undefined && html`<${Snooze} conflict=${snoozing.value} close=${() => (snoozing.value = undefined)} />`}`
 }
 
-interface RowOf {
+interface RowProps {
   readonly conflict: Conflict
   readonly isChosen: boolean
   /** The number of conflicts that share this row. */
   readonly alike: number
 }
 
-function Row({ conflict, isChosen, alike }: RowOf): VNode {
+function Row({ conflict, isChosen, alike }: RowProps): VNode {
   const nowMs = nodeNow()
   const { id, space, dueAt, snoozed, state, decisions } = conflict
   const isSettled = state === 'settled'
   const at = isSettled ? settledAt(conflict) : (snoozed?.untilMs ?? dueAt)
-  const who = isSettled ? decisions.at(-1)?.agent : conflict.owner
+  const assignee = isSettled ? decisions.at(-1)?.agent : conflict.owner
   return html`<li class="row" data-chosen=${isChosen ? '' : undefined}>
     <${Mark} is=${markOf(conflict, nowMs)} />
     <a class="what" href=${to([alike > 1 ? 'alike' : 'conflict', id], { space })}
       >${alike > 1 && `${alike} alike, such as: `}${titleOf(conflict)}</a
     >
-    <span class="who ${who === undefined ? 'faint' : 'soft'}">${who ?? 'nobody'}</span>
+    <span class="who ${assignee === undefined ? 'faint' : 'soft'}">${assignee ?? 'nobody'}</span>
     <${Time} far at=${at} class=${`due ${isUrgent(conflict, nowMs) ? 'danger strong' : 'soft'}`} />
     <p>${detailOf(conflict)}</p>
   </li>`
@@ -156,8 +168,8 @@ const empty: Readonly<Record<Tab, string>> = {
   settled: 'No conflict was settled yet.',
 }
 
-function Nothing({ tab }: { readonly tab: Tab }): VNode {
-  const spaces = useAnswer('conflictStats').value?.spaces
+function EmptyTab({ tab }: { readonly tab: Tab }): VNode {
+  const spaces = useQuery('conflictStats').value?.spaces
   const hasRules = spaces?.some(({ rules }) => rules.some((rule) => rule !== 'question')) ?? true
   return html`<${Empty} title=${empty[tab]}>
     ${
@@ -169,24 +181,24 @@ function Nothing({ tab }: { readonly tab: Tab }): VNode {
   <//>`
 }
 
-const times = [
+const snoozeDurations = [
   ['1 hour', 3_600_000],
   ['4 hours', 4 * 3_600_000],
   ['1 day', 86_400_000],
 ] as const
 
-/** Nobody is notified of a snoozed conflict until its time is over. */
+/** The snooze dialog. A snoozed conflict sends no notifications until the snooze expires. */
 export function Snooze({ conflict, close }: { readonly conflict: Conflict; readonly close: () => void }): VNode {
   const { run, problem } = useChange()
   const snooze = async (forMs: number): Promise<void> => {
-    const answer = await run('snooze', { conflict: conflict.id, space: conflict.space, forMs })
-    if (answer !== undefined) close()
+    const response = await run('snooze', { conflict: conflict.id, space: conflict.space, forMs })
+    if (response !== undefined) close()
   }
   return html`<${Dialog} title="Snooze for" close=${close}>
     <p class="soft">${titleOf(conflict)}. Until then nobody is notified.</p>
     ${problem && html`<${Failure} problem=${problem} />`}
     <div class="acts">
-      ${times.map(([says, forMs]) => html`<button type="button" class="btn" onClick=${() => named(() => void snooze(forMs))}>${says}</button>`)}
+      ${snoozeDurations.map(([says, forMs]) => html`<button type="button" class="btn" onClick=${() => withUserName(() => void snooze(forMs))}>${says}</button>`)}
     </div>
   <//>`
 }

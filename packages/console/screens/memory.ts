@@ -1,36 +1,36 @@
-/** Memory: what agents remember together. People search it, and write, correct or remove a memory. */
+/** The memory screen: search the agents' shared memory, and add, correct or remove a memory. */
 import type { VNode } from 'preact'
 import { useState } from 'preact/hooks'
-import { textOf } from '../../memory/names.ts'
+import { memoryText } from '../../memory/names.ts'
 import type { ArgumentsOf } from '../../../src/service/calls.ts'
 import type { ShownMemory } from '../../client/memory.ts'
 import { Confirm } from '../confirm.ts'
 import { Dialog } from '../dialog.ts'
-import { Line } from '../form.ts'
+import { TextField } from '../form.ts'
 import { html } from '../html.ts'
 import { useKeys } from '../keys.ts'
-import { mayI } from '../name.ts'
-import { Answered, TerminalCommand, Empty, Heading, Time } from '../parts.ts'
-import { narrow, route, to } from '../route.ts'
+import { isUserPermitted } from '../name.ts'
+import { QueryResult, TerminalCommand, Empty, Heading, Time } from '../parts.ts'
+import { replaceQuery, route, to } from '../route.ts'
 import { Pager, usePages } from '../rows.ts'
 import { SearchField } from '../search-field.ts'
 
 interface Page {
   readonly memories: readonly ShownMemory[]
   readonly cursor?: string
-  /** Why the meaning was not compared. */
+  /** The reason why semantic search was not used. */
   readonly why?: string
 }
 
-type Doing = { readonly does: 'write' } | { readonly does: 'correct' | 'remove'; readonly memory: ShownMemory }
+type MemoryAction = { readonly does: 'write' } | { readonly does: 'correct' | 'remove'; readonly memory: ShownMemory }
 
 export function MemoryScreen(): VNode {
   const { q = '', about, space = 'memory' } = route.value.query
-  const [doing, setDoing] = useState<Doing | undefined>(undefined)
-  const what = q === '' ? 'memories' : 'searchMemories'
+  const [doing, setDoing] = useState<MemoryAction | undefined>(undefined)
+  const operation = q === '' ? 'memories' : 'searchMemories'
   const after = [{ do: 'watch', space, prefix: 'memory/' }]
-  const args = { space, about, ...(q !== '' && { query: q }), limit: 50 } as ArgumentsOf<typeof what>
-  const page = usePages(what, args, { after })
+  const args = { space, about, ...(q !== '' && { query: q }), limit: 50 } as ArgumentsOf<typeof operation>
+  const page = usePages(operation, args, { after })
   const write = (): void => setDoing({ does: 'write' })
   useKeys({ n: { says: 'remember something', press: write } })
   const done = (): void => {
@@ -42,7 +42,7 @@ export function MemoryScreen(): VNode {
       says="All agents find this, whatever they are built with."
     >
       ${
-        mayI('write') &&
+        isUserPermitted('write') &&
         html`<div class="ends">
           <button type="button" class="btn" onClick=${write}>Remember something <kbd>n</kbd></button>
         </div>`
@@ -53,11 +53,11 @@ export function MemoryScreen(): VNode {
         value=${q}
         label="Words or a question"
         placeholder="Words or a question"
-        search=${(text: string) => narrow({ q: text })}
+        search=${(text: string) => replaceQuery({ q: text })}
       />
       ${about !== undefined && html`<a class="link" href=${to(['memory'], { q, space: route.value.query['space'] })}>All subjects</a>`}
     </div>
-    <${Answered} from=${page}>
+    <${QueryResult} from=${page}>
       ${({ memories, why }: Page) =>
         memories.length === 0
           ? html`<${Empty} title=${q === '' ? 'Nothing is remembered yet' : 'Nothing fits'} />`
@@ -72,10 +72,16 @@ export function MemoryScreen(): VNode {
         words=${q === '' ? ['skein', 'memory', 'list', ...(about === undefined ? [] : [about])] : ['skein', 'memory', 'search', q]}
       />
     </p>
-    ${doing !== undefined && html`<${Change} space=${space} about=${about} doing=${doing} close=${() => setDoing(undefined)} done=${done} />`}`
+    ${doing !== undefined && html`<${MemoryDialog} space=${space} about=${about} doing=${doing} close=${() => setDoing(undefined)} done=${done} />`}`
 }
 
-function Rows({ rows, open }: { readonly rows: readonly ShownMemory[]; readonly open: (doing: Doing) => void }): VNode {
+function Rows({
+  rows,
+  open,
+}: {
+  readonly rows: readonly ShownMemory[]
+  readonly open: (doing: MemoryAction) => void
+}): VNode {
   const { space } = route.value.query
   return html`<table class="list stack memories">
     <thead>
@@ -93,14 +99,14 @@ function Rows({ rows, open }: { readonly rows: readonly ShownMemory[]; readonly 
           html`<tr key=${memory.id}>
             <td class="strong"><a href=${to(['memory'], { about: memory.about, space })}>${memory.about}</a></td>
             <td class="full">
-              ${textOf(memory)} ${memory.reason && html`<span class="soft">“${memory.reason}”</span>`}
+              ${memoryText(memory)} ${memory.reason && html`<span class="soft">“${memory.reason}”</span>`}
             </td>
             <td>${memory.by}</td>
             <td class="faint num"><${Time} at=${memory.at} /></td>
             <td class="r">
               ${
                 memory.id.startsWith('memory/') &&
-                mayI('write') &&
+                isUserPermitted('write') &&
                 html`<button type="button" class="link" onClick=${() => open({ does: 'correct', memory })}>
                     Correct</button
                   >${' '}
@@ -115,7 +121,7 @@ function Rows({ rows, open }: { readonly rows: readonly ShownMemory[]; readonly 
 
 const titles = { write: 'Remember something', correct: 'Correct a memory', remove: 'Remove a memory' }
 
-function Change({
+function MemoryDialog({
   space,
   about,
   doing,
@@ -124,20 +130,20 @@ function Change({
 }: {
   readonly space: string
   readonly about: string | undefined
-  readonly doing: Doing
+  readonly doing: MemoryAction
   readonly close: () => void
   readonly done: () => void
 }): VNode {
   const memory = 'memory' in doing ? doing.memory : undefined
-  const { text: says, to: _to, ...others } = memory?.value ?? { text: '' }
-  const isFact = typeof says === 'string' && Object.keys(others).length === 0
-  const before = isFact ? says : JSON.stringify(memory?.value, undefined, 2)
+  const { text: factText, to: _to, ...others } = memory?.value ?? { text: '' }
+  const isFact = typeof factText === 'string' && Object.keys(others).length === 0
+  const before = isFact ? factText : JSON.stringify(memory?.value, undefined, 2)
   const [subject, setSubject] = useState(memory?.about ?? about ?? '')
   const [text, setText] = useState(before)
   const changes =
     doing.does === 'remove' ? { remove: [memory?.id] } : changesOf(memory, isFact, subject.trim(), text.trim())
   return html`<${Dialog} title=${titles[doing.does]} close=${close}>
-    <${Line}
+    <${TextField}
       id="about"
       label="About"
       placeholder="customers/bob"
@@ -164,7 +170,7 @@ function Change({
   <//>`
 }
 
-/** Undefined while the text is no memory. */
+/** Returns the changes to send, or undefined while the input is not a valid memory. */
 function changesOf(memory: ShownMemory | undefined, isFact: boolean, about: string, text: string): object | undefined {
   if (about === '' || text === '') return undefined
   if (isFact) return { memories: [{ ...memory?.value, about, text, ...(memory && { replaces: memory.id }) }] }

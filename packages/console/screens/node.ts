@@ -1,37 +1,37 @@
-/** A node: its connection, the changes that it lacks, its agents with their tasks, and the parts of budgets that only it may spend. */
+/** The screen of one node: its connection, replication lag, agents and their tasks, and escrow rights. */
 import type { VNode } from 'preact'
 import type { AgentPage } from '../../agents/agent-view.ts'
 import type { NodeView } from '../../../src/service/service.ts'
 import { html } from '../html.ts'
 import { useKeys } from '../keys.ts'
-import { useAnswer } from '../loaded.ts'
-import { Answered, TerminalCommand, Empty, Heading, count } from '../parts.ts'
+import { useQuery } from '../loaded.ts'
+import { QueryResult, TerminalCommand, Empty, Heading, count } from '../parts.ts'
 import { go, route, to } from '../route.ts'
 import { AgentTable } from './fleet.ts'
-import { Coded, useTrouble } from './now.ts'
-import { PeerLine, nameIn } from './nodes.ts'
+import { InlineCode, useWorstProblem } from './now.ts'
+import { PeerLine, nodeDisplayName } from './nodes.ts'
 
 const everyMs = 5_000
-const mostAgents = 1_000
+const maxAgents = 1_000
 
 export function NodeScreen(): VNode {
   const node = route.value.path[0] ?? ''
-  const status = useAnswer('status', {}, { everyMs })
-  const trouble = useTrouble(['node', node])
+  const status = useQuery('status', {}, { everyMs })
+  const problem = useWorstProblem(['node', node])
   useKeys({ Escape: { says: 'back to all nodes', press: () => go(to(['fleet'])) } })
   return html`<nav class="crumb" aria-label="Path">
       <a href=${to(['fleet'])}>Fleet</a> <span class="faint">/</span> <span class="num">${node}</span>
     </nav>
-    <${Answered} from=${status}>
-      ${(now: NodeView) => {
-        const peer = now.peers.find((one) => one.node === node)
-        if (peer === undefined && now.node !== node) return html`<${Unknown} node=${node} />`
+    <${QueryResult} from=${status}>
+      ${(view: NodeView) => {
+        const peer = view.peers.find((candidate) => candidate.node === node)
+        if (peer === undefined && view.node !== node) return html`<${Unknown} node=${node} />`
         return html`<${Heading}
-            title=${trouble?.says ?? nameIn(now, node)}
-            says=${trouble && html`<${Coded} text=${`${trouble.more} ${trouble.does}`} />`}
+            title=${problem?.says ?? nodeDisplayName(view, node)}
+            says=${problem && html`<${InlineCode} text=${`${problem.more} ${problem.does}`} />`}
           />
           <div class="split wide">
-            <div><${AgentsOf} node=${node} status=${now} /></div>
+            <div><${AgentsOf} node=${node} status=${view} /></div>
             <aside class="rail">
               ${
                 peer &&
@@ -58,28 +58,31 @@ function Unknown({ node }: { readonly node: string }): VNode {
 }
 
 function AgentsOf({ node, status }: { readonly node: string; readonly status: NodeView }): VNode {
-  const agents = useAnswer('agents', { limit: mostAgents }, { everyMs })
-  return html`<${Answered} from=${agents}>
+  const agents = useQuery('agents', { limit: maxAgents }, { everyMs })
+  return html`<${QueryResult} from=${agents}>
     ${({ agents: all }: AgentPage) => {
-      const own = all.filter((one) => one.node === node)
-      return html`<div class="section"><h2>${count(own.length, 'agent')}</h2></div>
-        ${own.length > 0 && html`<${AgentTable} agents=${own} status=${status} />`}`
+      const local = all.filter((agent) => agent.node === node)
+      return html`<div class="section"><h2>${count(local.length, 'agent')}</h2></div>
+        ${local.length > 0 && html`<${AgentTable} agents=${local} status=${status} />`}`
     }}
   <//>`
 }
 
-/** Nobody else can spend them. */
+/** Lists the node's escrow rights: the shares of budgets that no other node can spend. */
 function Rights({ node }: { readonly node: string }): VNode | null {
-  const { value } = useAnswer('budgets', {}, { everyMs: 6 * everyMs })
-  const held = (value?.budgets ?? []).flatMap(({ space, key, value: { rights } }) => {
-    const sum = Object.entries(rights).reduce((all, [origin, own]) => all + (origin.startsWith(node) ? own : 0), 0)
+  const { value } = useQuery('budgets', {}, { everyMs: 6 * everyMs })
+  const shares = (value?.budgets ?? []).flatMap(({ space, key, value: { rights } }) => {
+    const sum = Object.entries(rights).reduce(
+      (total, [origin, amount]) => total + (origin.startsWith(node) ? amount : 0),
+      0,
+    )
     return sum > 0 ? [{ space, key, sum }] : []
   })
-  if (held.length === 0) return null
+  if (shares.length === 0) return null
   return html`<section>
     <h2>Only it may spend</h2>
     <ul>
-      ${held.map(
+      ${shares.map(
         ({ space, key, sum }) =>
           html`<li class="line">
             <a class="link" href=${to(['budgets', space, key])}>${key}</a

@@ -1,66 +1,70 @@
-/** The first page answers from above: does anything need me, what do the agents do, and what was done? */
+/**
+ * The overview screen. From top to bottom: what needs an operator, what the agents are doing, and what was completed.
+ */
 import type { ComponentChildren, VNode } from 'preact'
-import type { AnswerOf } from '../../../src/service/calls.ts'
-import type { Health, Trouble } from '../../health/health.ts'
+import type { ResponseOf } from '../../../src/service/calls.ts'
+import type { Health, HealthProblem } from '../../health/health.ts'
 import type { Timeline } from '../../health/timeline.ts'
 import { html } from '../html.ts'
-import { askNode, connection, nodeNow } from '../live.ts'
-import { useAnswer, useHealth, useLoaded } from '../loaded.ts'
-import { Answered, Heading, Mark, TerminalCommand, Time, count, spanText, timeText, type Shape } from '../parts.ts'
+import { queryNode, connection, nodeNow } from '../live.ts'
+import { useQuery, useHealth, useLoaded } from '../loaded.ts'
+import { QueryResult, Heading, Mark, TerminalCommand, Time, count, spanText, timeText, type Shape } from '../parts.ts'
 import { to } from '../route.ts'
 import { useRowKeys } from '../rows.ts'
 import { Events } from '../timeline.ts'
 import { clockTime, useTimeline } from '../timeline-answer.ts'
 
 const everyMs = 2_000
-/** Of each list. A screen has room for so many. */
-const mostRows = 6
-const mostEvents = 5
-/** Agents whose machines are counted, and spaces whose last tasks are asked for. Guesses. */
-const mostAgents = 50
-const mostSpaces = 12
+/** Rows per list; as many as fit on a screen. */
+const maxRows = 6
+const maxEvents = 5
+/** Limits on the agents whose machines are counted, and on the spaces queried for recent tasks. Untuned. */
+const maxAgents = 50
+const maxSpaces = 12
 
-type Agents = Pick<AnswerOf<'agents'>, 'agents' | 'counts'>
-type Counts = AnswerOf<'taskCounts'>['spaces']
-interface Done {
+type Agents = Pick<ResponseOf<'agents'>, 'agents' | 'counts'>
+type Counts = ResponseOf<'taskCounts'>['spaces']
+interface CompletedTask {
   readonly space: string
-  readonly task: AnswerOf<'listTasks'>['tasks'][number]
+  readonly task: ResponseOf<'listTasks'>['tasks'][number]
 }
 
-const nobody = { agents: [], counts: { stuck: 0, working: 0, idle: 0, unknown: 0, away: 0 } }
+const noAgents = { agents: [], counts: { stuck: 0, working: 0, idle: 0, unknown: 0, away: 0 } }
 
 export function NowScreen(): VNode {
   const health = useHealth()
-  const working = useAnswer('agents', { state: 'working', limit: mostAgents }, { everyMs }).value
-  const spaces = useAnswer('taskCounts', {}, { everyMs }).value?.spaces
-  const done = useDone(spaces)
+  const working = useQuery('agents', { state: 'working', limit: maxAgents }, { everyMs }).value
+  const spaces = useQuery('taskCounts', {}, { everyMs }).value?.spaces
+  const done = useCompletedTasks(spaces)
   useRowKeys()
-  return html`<${Answered} from=${health}>
-    ${(now: Health) => {
-      const { troubles, customers, hurt } = now
-      const isWell = troubles.length === 0
-      // Troubles must show, also if the rest does not come.
-      if (isWell && (working === undefined || spaces === undefined)) return null
-      const [{ agents, counts }, tasks]: [Agents, Counts] = [working ?? nobody, spaces ?? []]
+  return html`<${QueryResult} from=${health}>
+    ${(report: Health) => {
+      const { troubles, customers, hurt } = report
+      const isHealthy = troubles.length === 0
+      // Problems must be shown even if the other queries never complete.
+      if (isHealthy && (working === undefined || spaces === undefined)) return null
+      const [{ agents, counts }, tasks]: [Agents, Counts] = [working ?? noAgents, spaces ?? []]
       const busy = counts.working + counts.stuck
-      const isFresh = isWell && customers + tasks.length + busy === 0
-      const well = isFresh ? fresh : wellWords(now, agents, busy, tasks, done)
-      const heading = html`<${HealthHeading} of=${{ ...now, ...(isWell && well) }} atMs=${health.atMs} />`
-      if (isFresh) return html`${heading}<${Rows} of=${beginnings} />`
+      const isFresh = isHealthy && customers + tasks.length + busy === 0
+      const healthyText = isFresh ? firstRunHeading : healthyHeading(report, agents, busy, tasks, done)
+      const heading = html`<${HealthHeading} of=${{ ...report, ...(isHealthy && healthyText) }} atMs=${health.atMs} />`
+      if (isFresh) return html`${heading}<${Rows} of=${gettingStarted} />`
       const first = troubles.find(({ mends }) => !mends)
-      const [mending, needy] = [true, false].map((isMending) =>
-        troubles.filter(({ mends }) => mends === isMending).map((one) => troubleRow(one, one === first)),
+      const [selfHealing, needsOperator] = [true, false].map((isSelfHealing) =>
+        troubles
+          .filter(({ mends }) => mends === isSelfHealing)
+          .map((problem) => problemRow(problem, problem === first)),
       )
       const served = customers - hurt
       const serving = { is: 'run', says: `${count(served, 'customer')} with an agent`, href: to(['fleet']) } as const
-      const atWork = [...agents.slice(0, mostRows).map(agentRow), ...(served > 0 ? [serving] : [])]
+      const atWork = [...agents.slice(0, maxRows).map(agentRow), ...(served > 0 ? [serving] : [])]
       return html`${heading}
         <div class="split call">
           <div>
-            <${Rows} title="Needs you" aside=${needy?.length} of=${needy} />
-            <${Rows} title="Mends itself" aside=${mending?.length} of=${mending} />
+            <${Rows} title="Needs you" aside=${needsOperator?.length} of=${needsOperator} />
+            <${Rows} title="Mends itself" aside=${selfHealing?.length} of=${selfHealing} />
             <${Rows} title="At work" aside=${count(counts.working, 'agent')} of=${atWork} />
-            <${Rows} title="Next" of=${tasks.flatMap(nextRow).slice(0, mostRows)} />
+            <${Rows} title="Next" of=${tasks.flatMap(nextRow).slice(0, maxRows)} />
             <${Rows} title="Last done" of=${done.map(doneRow)} />
             <p class="under"><${TerminalCommand} words=${['skein', 'tonight']} /></p>
           </div>
@@ -70,32 +74,32 @@ export function NowScreen(): VNode {
   <//>`
 }
 
-/** The last tasks of all spaces. */
-function useDone(counts: Counts | undefined): readonly Done[] {
-  const spaces = counts?.slice(0, mostSpaces).map(({ space }) => space)
-  const read = async (): Promise<readonly Done[]> => {
-    const query = { state: 'done', order: 'latest', limit: mostRows } as const
+/** Loads the most recently completed tasks across spaces. */
+function useCompletedTasks(counts: Counts | undefined): readonly CompletedTask[] {
+  const spaces = counts?.slice(0, maxSpaces).map(({ space }) => space)
+  const read = async (): Promise<readonly CompletedTask[]> => {
+    const query = { state: 'done', order: 'latest', limit: maxRows } as const
     const pages = (spaces ?? []).map(async (space) => {
-      // Some callers may read only some tasks of a space.
-      const { tasks } = await askNode('listTasks', { space, ...query }).catch(() => ({ tasks: [] }))
+      // The caller may be permitted to read only some of a space's tasks.
+      const { tasks } = await queryNode('listTasks', { space, ...query }).catch(() => ({ tasks: [] }))
       return tasks.map((task) => ({ space, task }))
     })
     const all = (await Promise.all(pages)).flat()
-    return all.toSorted((one, other) => (other.task.doneAt ?? 0) - (one.task.doneAt ?? 0)).slice(0, mostRows)
+    return all.toSorted((a, b) => (b.task.doneAt ?? 0) - (a.task.doneAt ?? 0)).slice(0, maxRows)
   }
   const after = (spaces ?? []).map((space) => ({ do: 'watch', space, prefix: 'task/' }))
   return useLoaded(`done ${JSON.stringify(spaces)}`, spaces && read, { after }).value ?? []
 }
 
-const fresh = { says: 'This node runs, and no agent has worked yet', more: 'What do you have?' }
+const firstRunHeading = { says: 'This node runs, and no agent has worked yet', more: 'What do you have?' }
 
-/** The heading while nothing is wrong. */
-function wellWords(
+/** Returns the heading for a fleet without problems. */
+function healthyHeading(
   { says, customers }: Health,
   agents: Agents['agents'],
   busy: number,
   tasks: Counts,
-  [last]: readonly Done[],
+  [last]: readonly CompletedTask[],
 ): Pick<Health, 'says' | 'more'> {
   const more = `${says}.`
   const machines = new Set(agents.flatMap(({ node }) => node ?? [])).size
@@ -109,7 +113,10 @@ function wellWords(
   return { says: 'All work is done', more: ago + more }
 }
 
-/** Old news must not look new. */
+/**
+ * The health heading. While disconnected it is prefixed with the report's time, so that stale data does not look
+ * current.
+ */
 export function HealthHeading({
   of: { says, more, hurt, troubles },
   atMs = 0,
@@ -117,19 +124,22 @@ export function HealthHeading({
   readonly of: Health
   readonly atMs?: number
 }): VNode {
-  const isOld = connection.value.kind !== 'live'
+  const isStale = connection.value.kind !== 'live'
   const mark = hurt > 0 ? 'danger' : troubles.some(({ mends }) => !mends) ? 'warn' : undefined
   return html`<${Heading}
-    title=${isOld ? `At ${clockTime(atMs)}: ${says}` : says}
+    title=${isStale ? `At ${clockTime(atMs)}: ${says}` : says}
     mark=${mark}
-    says=${isOld ? 'The node does not answer now.' : more}
+    says=${isStale ? 'The node does not answer now.' : more}
   />`
 }
 
-/** The worst trouble of an agent or a node. A plan that has stopped is no trouble of the agent that had it. */
-export const useTrouble = (page: readonly string[], space?: string): Trouble | undefined =>
+/**
+ * Returns the most severe problem of an agent or a node. A stopped rollout is not a problem of the agent that it had
+ * reached.
+ */
+export const useWorstProblem = (page: readonly string[], space?: string): HealthProblem | undefined =>
   useHealth().value?.troubles.find(
-    (one) => one.kind !== 'plan' && one.space === space && one.page.join('\n') === page.join('\n'),
+    (problem) => problem.kind !== 'plan' && problem.space === space && problem.page.join('\n') === page.join('\n'),
   )
 
 interface Row {
@@ -141,13 +151,13 @@ interface Row {
   readonly end?: ComponentChildren
 }
 
-interface RowsOf {
+interface RowsProps {
   readonly title?: string
   readonly aside?: ComponentChildren
   readonly of: readonly Row[]
 }
 
-function Rows({ title, aside, of }: RowsOf): VNode | null {
+function Rows({ title, aside, of }: RowsProps): VNode | null {
   if (of.length === 0) return null
   return html`<section class="hurt">
     ${title && html`<h2>${title}<span class="faint">${aside}</span></h2>`}
@@ -158,7 +168,8 @@ function Rows({ title, aside, of }: RowsOf): VNode | null {
             <${Mark} is=${is} />
             <div>
               ${href === undefined ? html`<span class="what">${says}</span>` : html`<a class="what row-link" href=${href}>${says}</a>`}
-              ${meta && html`<span class="meta">${meta}</span>`} ${more.map((one) => one && html`<p>${one}</p>`)}
+              ${meta && html`<span class="meta">${meta}</span>`}
+              ${more.map((paragraph) => paragraph && html`<p>${paragraph}</p>`)}
             </div>
             <div class="end">${end}</div>
           </li>`,
@@ -167,19 +178,22 @@ function Rows({ title, aside, of }: RowsOf): VNode | null {
   </section>`
 }
 
-function troubleRow({ kind, says, more, does, since, endsAt, mends, page, space }: Trouble, isFirst: boolean): Row {
-  const isHurt = kind === 'customer' || kind === 'twice'
+function problemRow(
+  { kind, says, more, does, since, endsAt, mends, page, space }: HealthProblem,
+  isFirst: boolean,
+): Row {
+  const affectsCustomer = kind === 'customer' || kind === 'twice'
   const href = to(page, { space })
   const ends = endsAt !== undefined && `${mends ? 'mends itself' : 'due'} in ${spanText(endsAt - nodeNow())}`
   return {
-    is: mends ? 'run' : isHurt ? 'danger' : 'warn',
+    is: mends ? 'run' : affectsCustomer ? 'danger' : 'warn',
     says,
     href,
     meta: [
       since !== undefined && html`<span title=${timeText(since)}>since ${clockTime(since)}${ends && ', '}</span>`,
       ends,
     ],
-    more: [html`<${Coded} text=${more} />`, html`<span class="ink"><${Coded} text=${does} /></span>`],
+    more: [html`<${InlineCode} text=${more} />`, html`<span class="ink"><${InlineCode} text=${does} /></span>`],
     end:
       !mends &&
       html`<a class=${`btn ${isFirst ? 'main' : ''}`} href=${href}>${kind === 'twice' ? 'Compare' : 'Open'}</a>`,
@@ -202,13 +216,13 @@ function nextRow({ space, all: { ready, waiting } }: Counts[number]): readonly R
   return ready + waiting === 0 ? [] : [{ is: 'hold', says, href: to(['work'], { space }), more }]
 }
 
-function doneRow({ space, task: { id, title, attempts, receipt, doneAt } }: Done): Row {
+function doneRow({ space, task: { id, title, attempts, receipt, doneAt } }: CompletedTask): Row {
   const more = [attempts.at(-1)?.by, receipt && `receipt ${receipt}`].filter(Boolean).join(', ')
   const end = doneAt !== undefined && html`<${Time} far at=${doneAt} />`
   return { is: 'ok', says: title, href: to(['work', space, id]), more: [more], end }
 }
 
-const beginnings = [
+const gettingStarted = [
   ['Coding agents in a repository', 'They share issues and files.', 'skein', 'init'],
   ['Customers who pay for agents', 'An agent is a file.', 'skein', 'apply', 'agents', 'plans'],
   ['A program that refunds, sends or orders', 'It does each thing once.', 'npx', 'node', 'examples/refund.ts'],
@@ -216,23 +230,23 @@ const beginnings = [
   return { is: 'hold', says, more: [more], end: html`<${TerminalCommand} words=${words} label="" />` }
 })
 
-/** What is left, and what has happened. */
+/** The sidebar: remaining budgets, nodes and recent events. */
 function Rail(): VNode {
   const { value } = useTimeline()
-  return html`<aside class="rail">${value && html`<${Seen} of=${value} />`}</aside>`
+  return html`<aside class="rail">${value && html`<${TimelineSummary} of=${value} />`}</aside>`
 }
 
-function Seen({ of }: { readonly of: Timeline }): VNode {
-  const isNow = (spans: Timeline['gaps']): boolean => spans.at(-1)?.[1] === of.to
+function TimelineSummary({ of }: { readonly of: Timeline }): VNode {
+  const isOngoing = (spans: Timeline['gaps']): boolean => spans.at(-1)?.[1] === of.to
   const line = (name: string, page: readonly string[], says: ComponentChildren): VNode =>
     html`<li class="line"><a href=${to(page)}>${name}</a><span class="soft num">${says}</span></li>`
   const budgets = of.budgets
-    .slice(0, mostRows)
+    .slice(0, maxRows)
     .map(({ space, key, left }) => line(key, ['budgets', space, key], (left.at(-1)?.[1] ?? 0).toLocaleString('en')))
   const nodes = of.nodes
-    .slice(0, mostRows)
+    .slice(0, maxRows)
     .map(({ node, name, away, behind }) =>
-      line(name, ['node', node], isNow(away) ? 'away' : isNow(behind) ? 'catches up' : 'has everything'),
+      line(name, ['node', node], isOngoing(away) ? 'away' : isOngoing(behind) ? 'catches up' : 'has everything'),
     )
   return html`${
       budgets.length > 0 &&
@@ -251,11 +265,13 @@ function Seen({ of }: { readonly of: Timeline }): VNode {
     </section>
     <section>
       <h2>What happened</h2>
-      <${Events} of=${of} most=${mostEvents} />
+      <${Events} of=${of} most=${maxEvents} />
       <p class="small"><a class="link" href=${to(['night'])}>The whole night</a></p>
     </section>`
 }
 
-/** Words between backticks are for a terminal. */
-export const Coded = ({ text }: { readonly text: string }): VNode =>
-  html`<span>${text.split('`').map((one, at) => (at % 2 === 1 ? html`<code>${one}</code>` : one))}</span>`
+/** Renders text with its backtick-quoted spans, which are terminal commands, as code. */
+export const InlineCode = ({ text }: { readonly text: string }): VNode =>
+  html`<span
+    >${text.split('`').map((segment, index) => (index % 2 === 1 ? html`<code>${segment}</code>` : segment))}</span
+  >`

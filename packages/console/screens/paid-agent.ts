@@ -1,4 +1,7 @@
-/** The page of an agent that a file describes: why it does not work, its last lines, what changed before, and what a person can do. */
+/**
+ * The page of an agent that has a manifest: why it is not working, its latest log lines, recent changes, and the
+ * operator's options.
+ */
 import type { VNode } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
 import { randomId } from '../../../src/base/waiting/random-id.ts'
@@ -6,18 +9,18 @@ import { historyTexts } from '../../../src/crdt/handles/history-text.ts'
 import type { AgentDetails } from '../../agents/agent-states.ts'
 import type { AgentView } from '../../agents/agent-view.ts'
 import { html } from '../html.ts'
-import { askNode, nodeNow, write } from '../live.ts'
-import { useAnswer } from '../loaded.ts'
-import { mayI } from '../name.ts'
+import { queryNode, nodeNow, write } from '../live.ts'
+import { useQuery } from '../loaded.ts'
+import { isUserPermitted } from '../name.ts'
 import { Heading, Time, spanText } from '../parts.ts'
 import { Choices, type PossibleChange } from './choices.ts'
 import { useHistory } from './data-history.ts'
-import { Coded, useTrouble } from './now.ts'
+import { InlineCode, useWorstProblem } from './now.ts'
 
 const everyMs = 2_000
 const logLines = 12
 const logWaitMs = 20_000
-const mostChanges = 5
+const maxChanges = 5
 
 const phases: Readonly<Record<NonNullable<AgentView['phase']>, string>> = {
   ready: 'works',
@@ -33,38 +36,42 @@ const hostOf = (details: AgentDetails | undefined): unknown => (details?.record 
 
 export function PaidAgent({ agent, children }: { readonly agent: AgentView; readonly children: unknown }): VNode {
   const { space, agent: name, tenant, phase, since } = agent
-  const details = useAnswer('agent', { space, name }, { everyMs }).value as AgentDetails | undefined
-  const trouble = useTrouble(['agent', name], space)
+  const details = useQuery('agent', { space, name }, { everyMs }).value as AgentDetails | undefined
+  const problem = useWorstProblem(['agent', name], space)
   const { Running, ModelReady, Reachable, Working } = details?.conditions ?? {}
-  const isHurt =
-    trouble?.kind === 'customer' || [Running, ModelReady, Reachable, Working].some((one) => one?.is === 'no')
-  const title = trouble?.says ?? `${name} ${phases[phase ?? 'ready']}`
-  const lasts = since === undefined ? '' : ` for ${spanText(nodeNow() - since)}`
+  const isUnresponsive =
+    problem?.kind === 'customer' ||
+    [Running, ModelReady, Reachable, Working].some((condition) => condition?.is === 'no')
+  const title = problem?.says ?? `${name} ${phases[phase ?? 'ready']}`
+  const durationSuffix = since === undefined ? '' : ` for ${spanText(nodeNow() - since)}`
   return html`<${Heading}
-      mark=${trouble?.mends === false ? 'danger' : phase === 'ready' ? 'ok' : 'warn'}
+      mark=${problem?.mends === false ? 'danger' : phase === 'ready' ? 'ok' : 'warn'}
       title=${title}
-      says=${html`${isHurt && html`<b class="ink">${tenant} has had no answer${lasts}.</b> `}${details && html`<${Coded} text=${details.says} />`}`}
+      says=${html`${isUnresponsive && html`<b class="ink">${tenant} has had no answer${durationSuffix}.</b> `}${details && html`<${InlineCode} text=${details.says} />`}`}
     />
     <${Log} agent=${agent} host=${hostOf(details)} />
     <div class="split wide act-first">
       <div>
-        <${Before} agent=${agent} />
+        <${RecentChanges} agent=${agent} />
         ${children}
       </div>
       <aside>${details && html`<${PaidChoices} agent=${agent} details=${details} />`}</aside>
     </div>`
 }
 
-/** The keeper of its host reads the log, so this is asked once, when the page opens. */
+/**
+ * The tail of the agent's log. Fetching it takes a task for the controller on the agent's host, so it is done only
+ * once, when the page opens.
+ */
 function Log({ agent: { space, agent }, host }: { readonly agent: AgentView; readonly host: unknown }): VNode | null {
   const [text, setText] = useState<string>()
   useEffect(() => {
-    if (typeof host !== 'string' || !mayI('admin')) return
+    if (typeof host !== 'string' || !isUserPermitted('admin')) return
     const request = randomId()
     const task = `skein:runtime-${host}:logs/${request}`
     const read = async (): Promise<void> => {
       await write('addTask', { space, task, input: { id: agent, lines: logLines, request }, attempts: 1 })
-      const { result } = await askNode('task', { space, task, waitMs: logWaitMs })
+      const { result } = await queryNode('task', { space, task, waitMs: logWaitMs })
       if (typeof result === 'string') setText(result)
     }
     read().catch(() => undefined)
@@ -81,29 +88,29 @@ ${text
   )}</pre>`
 }
 
-/** The keeper writes these beside the fields of the file. */
-const isNote = (path: unknown): boolean => /^\[?"(?:rollout|earlier|host)"/.test(JSON.stringify(path) ?? '')
+/** Matches the bookkeeping fields that the controller writes next to those of the manifest. */
+const isControllerField = (path: unknown): boolean => /^\[?"(?:rollout|earlier|host)"/.test(JSON.stringify(path) ?? '')
 
-/** The last changes of its file and of its plan, the newest first. */
-function Before({ agent }: { readonly agent: AgentView }): VNode {
+/** The latest changes to the agent's manifest and plan, newest first. */
+function RecentChanges({ agent }: { readonly agent: AgentView }): VNode {
   const { space, agent: name, plan = '', since = 0 } = agent
   const histories = [`want/agent/${name}`, `want/plan/${plan}`].map(
     (key) => useHistory(space, key, String(since)).value ?? [],
   )
   const changes = histories
-    .flatMap((items, at) => {
+    .flatMap((items, sourceIndex) => {
       const texts = historyTexts(
-        items.map((one) => ({ ...one, changes: one.changes.filter(({ path }) => !isNote(path)) })),
+        items.map((item) => ({ ...item, changes: item.changes.filter(({ path }) => !isControllerField(path)) })),
       )
       return items.map((item, index) => ({
         ...item,
-        of: at === 0 ? 'its file' : `the plan ${plan}`,
+        of: sourceIndex === 0 ? 'its file' : `the plan ${plan}`,
         did: texts[index],
       }))
     })
     .filter(({ agent: by, did }) => !by.startsWith('keeper@') && did)
-    .toSorted((one, other) => other.at - one.at)
-    .slice(0, mostChanges)
+    .toSorted((a, b) => b.at - a.at)
+    .slice(0, maxChanges)
   return html`<div class="section"><h2>What changed before</h2></div>
     <ol class="next">
       ${changes.map(
@@ -123,9 +130,11 @@ function PaidChoices({ agent, details }: { readonly agent: AgentView; readonly d
   const { space, agent: name, plan } = agent
   const { holds, conditions, rollout, revertsAt } = details
   const question = conditions.Ready?.question ?? ''
-  const asked = useAnswer(question === '' ? undefined : 'task', { space, task: question }).value
-  const { value: presence } = useAnswer('present', { space }, { everyMs: 10_000 })
-  const hosts = (presence?.present ?? []).flatMap(({ agent: one }) => (one.startsWith('keeper@') ? [one.slice(7)] : []))
+  const escalatedTask = useQuery(question === '' ? undefined : 'task', { space, task: question }).value
+  const { value: presence } = useQuery('present', { space }, { everyMs: 10_000 })
+  const hosts = (presence?.present ?? []).flatMap(({ agent: agentName }) =>
+    agentName.startsWith('keeper@') ? [agentName.slice(7)] : [],
+  )
   const hold = (kind: keyof AgentDetails['holds'], on: readonly string[], off: readonly string[]): PossibleChange => {
     const [says = '', more = ''] = holds[kind] === undefined ? on : off
     return {
@@ -138,13 +147,13 @@ function PaidChoices({ agent, details }: { readonly agent: AgentView; readonly d
   const set = (says: string, more: string, key: string, fields: object): PossibleChange => {
     return { says, more, what: 'op', args: { space, key, operation: { type: 'record', op: 'set', fields } } }
   }
-  const isGoing = rollout !== undefined && rollout.stopped === undefined
+  const isRollingOut = rollout !== undefined && rollout.stopped === undefined
   const stopped = [{ ...rollout, stopped: `a person took it back at ${name}` }]
   const choices = [
-    ...(asked?.question?.answers ?? []).map(({ answer, effect }): PossibleChange => {
+    ...(escalatedTask?.question?.answers ?? []).map(({ answer, effect }): PossibleChange => {
       return { says: `Answer “${answer}”`, more: effect, what: 'answerTask', args: { space, task: question, answer } }
     }),
-    ...(isGoing
+    ...(isRollingOut
       ? [
           set('Back to the plan before', 'Agents with the new plan get it within seconds.', `want/plan/${plan}`, {
             rollout: stopped,
@@ -170,7 +179,7 @@ function PaidChoices({ agent, details }: { readonly agent: AgentView; readonly d
       ),
   ]
   const stage = rollout?.stage === 'one' ? `one agent, ${rollout.first}` : 'a tenth of all agents'
-  return html`<${Choices} of=${mayI('write') ? choices : []}>
+  return html`<${Choices} of=${isUserPermitted('write') ? choices : []}>
     ${
       revertsAt !== undefined &&
       html`<p>
@@ -180,7 +189,7 @@ function PaidChoices({ agent, details }: { readonly agent: AgentView; readonly d
     ${
       rollout !== undefined &&
       html`<p class="small soft">
-        ${isGoing ? `The new plan is at ${stage}. The next agents get it if it works.` : `The new plan has stopped at ${rollout.first}, so nobody has it.`}
+        ${isRollingOut ? `The new plan is at ${stage}. The next agents get it if it works.` : `The new plan has stopped at ${rollout.first}, so nobody has it.`}
       </p>`
     }
   <//>`

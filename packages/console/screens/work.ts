@@ -1,19 +1,19 @@
-/** Work: the open tasks of all spaces. Those that need a person come first. */
+/** The work screen: the open tasks of all spaces, with escalated ones first. */
 import type { VNode } from 'preact'
 import type { TaskKind, TaskState } from '../../../src/tasks/view.ts'
-import type { AnswerOf } from '../../../src/service/calls.ts'
+import type { ResponseOf } from '../../../src/service/calls.ts'
 import { taskRow } from '../../../src/service/words/tasks.ts'
 import { html } from '../html.ts'
 import { useKeys } from '../keys.ts'
-import { useAnswer } from '../loaded.ts'
-import { Answered, TerminalCommand, Empty, Heading, count } from '../parts.ts'
-import { narrow, route, to } from '../route.ts'
+import { useQuery } from '../loaded.ts'
+import { QueryResult, TerminalCommand, Empty, Heading, count } from '../parts.ts'
+import { replaceQuery, route, to } from '../route.ts'
 import { Pager, usePages, useRowKeys } from '../rows.ts'
 import { FactTable } from '../told.ts'
 import { TaskScreen } from './task.ts'
 
-type Counted = AnswerOf<'taskCounts'>['spaces'][number]
-type Counts = Counted['all']
+type SpaceCounts = ResponseOf<'taskCounts'>['spaces'][number]
+type Counts = SpaceCounts['all']
 
 const filters = [
   { name: 'asking', says: 'Need a person', states: ['asking'] },
@@ -22,7 +22,7 @@ const filters = [
   { name: 'waiting', says: 'Wait', states: ['waiting', 'blocked'] },
 ] as const
 
-const over = { name: 'over', says: 'Over', states: ['done', 'dropped'] } as const
+const finishedFilter = { name: 'over', says: 'Over', states: ['done', 'dropped'] } as const
 
 const titles: Readonly<Record<TaskState, string>> = {
   asking: 'Need a person',
@@ -34,9 +34,9 @@ const titles: Readonly<Record<TaskState, string>> = {
   dropped: 'Dropped',
 }
 
-const rowsAtOnce = 20
-/** Lists that are shown together. Each is a request. A guess: more than a person reads. */
-const mostLists = 12
+const pageSize = 20
+/** Maximum number of lists shown at once, each of which costs a request. Untuned. */
+const maxLists = 12
 
 export function WorkScreen(): VNode {
   const [space, ...id] = route.value.path
@@ -46,23 +46,29 @@ export function WorkScreen(): VNode {
 }
 
 function Overview(): VNode {
-  const counts = useAnswer('taskCounts', {}, { everyMs: 2_000 })
+  const counts = useQuery('taskCounts', {}, { everyMs: 2_000 })
   const { state, kind, space } = route.value.query
   const next = (): void => {
-    const names = [undefined, ...filters.map(({ name }) => name), over.name]
-    narrow({ state: names[(names.findIndex((one) => one === state) + 1) % names.length] })
+    const names = [undefined, ...filters.map(({ name }) => name), finishedFilter.name]
+    replaceQuery({ state: names[(names.findIndex((name) => name === state) + 1) % names.length] })
   }
   useRowKeys()
   useKeys({ f: { says: 'next filter', press: next } })
-  return html`<${Answered} from=${counts}>
-    ${({ spaces }: { readonly spaces: readonly Counted[] }) => {
-      const shown = spaces.filter((one) => space === undefined || one.space === space)
-      return html`<${Heading} title=${title(sum(shown, 'all'))} says=${more(sum(shown, 'all'))} /> ${
+  return html`<${QueryResult} from=${counts}>
+    ${({ spaces }: { readonly spaces: readonly SpaceCounts[] }) => {
+      const selectedSpaces = spaces.filter((counts) => space === undefined || counts.space === space)
+      return html`<${Heading} title=${title(sum(selectedSpaces, 'all'))} says=${subtitle(sum(selectedSpaces, 'all'))} />
+        ${
           spaces.length === 0
             ? html`<${NoTasks} />`
-            : html`<${Kinds} spaces=${shown} chosen=${kind} />
-                <${Filter} counts=${sum(shown, kindOf(kind))} chosen=${state} spaces=${spaces} space=${space} />
-                <${Lists} spaces=${shown} kind=${kind} state=${state} />`
+            : html`<${Kinds} spaces=${selectedSpaces} chosen=${kind} />
+                <${Filter}
+                  counts=${sum(selectedSpaces, kindOf(kind))}
+                  chosen=${state}
+                  spaces=${spaces}
+                  space=${space}
+                />
+                <${Lists} spaces=${selectedSpaces} kind=${kind} state=${state} />`
         }`
     }}
   <//>`
@@ -70,10 +76,10 @@ function Overview(): VNode {
 
 const kindOf = (kind: string | undefined): 'all' | TaskKind => (kind === 'effect' || kind === 'workflow' ? kind : 'all')
 
-function sum(spaces: readonly Counted[], kind: 'all' | TaskKind): Counts {
+function sum(spaces: readonly SpaceCounts[], kind: 'all' | TaskKind): Counts {
   const total = { ready: 0, waiting: 0, running: 0, asking: 0, stuck: 0 }
-  for (const one of spaces) {
-    for (const state of Object.keys(total) as (keyof Counts)[]) total[state] += one[kind][state]
+  for (const counts of spaces) {
+    for (const state of Object.keys(total) as (keyof Counts)[]) total[state] += counts[kind][state]
   }
   return total
 }
@@ -84,7 +90,7 @@ function title({ asking }: Counts): string {
     : `${count(asking, 'task')} ${asking === 1 ? 'needs' : 'need'} a person`
 }
 
-function more({ running, ready, waiting, stuck }: Counts): string {
+function subtitle({ running, ready, waiting, stuck }: Counts): string {
   const rest = `${running} in progress, ${ready} can be taken, ${waiting} wait.`
   return stuck === 0 ? rest : `${rest} Nothing has happened to ${stuck} of them for unusually long.`
 }
@@ -93,7 +99,7 @@ function Kinds({
   spaces,
   chosen,
 }: {
-  readonly spaces: readonly Counted[]
+  readonly spaces: readonly SpaceCounts[]
   readonly chosen: string | undefined
 }): VNode {
   const { path, query } = route.value
@@ -118,26 +124,31 @@ function Filter({
 }: {
   readonly counts: Counts
   readonly chosen: string | undefined
-  readonly spaces: readonly Counted[]
+  readonly spaces: readonly SpaceCounts[]
   readonly space: string | undefined
 }): VNode {
   const chip = (state: string | undefined, says: string, number?: number): VNode =>
-    html`<button type="button" class="chip" aria-pressed=${String(chosen === state)} onClick=${() => narrow({ state })}>
+    html`<button
+      type="button"
+      class="chip"
+      aria-pressed=${String(chosen === state)}
+      onClick=${() => replaceQuery({ state })}
+    >
       ${says} ${number}
     </button>`
   return html`<div class="filters" role="group" aria-label="State">
     ${chip(undefined, 'All open')}
     ${filters.filter(({ name }) => counts[name] > 0 || name === chosen).map(({ name, says }) => chip(name, says, counts[name]))}
-    ${chip(over.name, over.says)}
+    ${chip(finishedFilter.name, finishedFilter.says)}
     ${
       spaces.length > 1 &&
       html`<select
         class="chip"
         aria-label="Space"
-        onChange=${(event: Event) => narrow({ space: (event.target as HTMLSelectElement).value || undefined })}
+        onChange=${(event: Event) => replaceQuery({ space: (event.target as HTMLSelectElement).value || undefined })}
       >
         <option value="">All spaces</option>
-        ${spaces.map((one) => html`<option value=${one.space} selected=${one.space === space}>${one.space}</option>`)}
+        ${spaces.map((option) => html`<option value=${option.space} selected=${option.space === space}>${option.space}</option>`)}
       </select>`
     }
   </div>`
@@ -148,24 +159,26 @@ function Lists({
   kind,
   state,
 }: {
-  readonly spaces: readonly Counted[]
+  readonly spaces: readonly SpaceCounts[]
   readonly kind: string | undefined
   readonly state: string | undefined
 }): VNode {
-  const wanted = [...filters, over].filter(({ name }) => (state === undefined ? name !== 'over' : name === state))
-  const lists = wanted.flatMap(({ name, states }) =>
-    states.flatMap((one) =>
+  const activeFilters = [...filters, finishedFilter].filter(({ name }) =>
+    state === undefined ? name !== 'over' : name === state,
+  )
+  const lists = activeFilters.flatMap(({ name, states }) =>
+    states.flatMap((taskState) =>
       spaces
         .filter((counted) => name === 'over' || counted[kindOf(kind)][name] > 0)
-        .map(({ space }) => ({ space, state: one })),
+        .map(({ space }) => ({ space, state: taskState })),
     ),
   )
   if (lists.length === 0) return html`<p class="more">There are none now.</p>`
   return html`${lists
-    .slice(0, mostLists)
-    .map((one) => html`<${List} key=${`${one.state} ${one.space}`} ...${one} kind=${kind} />`)}
-  ${lists.length > mostLists && html`<p class="more">There are more. Choose a state or a space.</p>`}
-  ${lists.slice(0, 1).map((one) => html`<footer><${TerminalCommand} words=${['skein', 'tasks', one.space, '--state', one.state]} /></footer>`)}`
+    .slice(0, maxLists)
+    .map((list) => html`<${List} key=${`${list.state} ${list.space}`} ...${list} kind=${kind} />`)}
+  ${lists.length > maxLists && html`<p class="more">There are more. Choose a state or a space.</p>`}
+  ${lists.slice(0, 1).map((list) => html`<footer><${TerminalCommand} words=${['skein', 'tasks', list.space, '--state', list.state]} /></footer>`)}`
 }
 
 function List({
@@ -177,10 +190,10 @@ function List({
   readonly state: TaskState
   readonly kind: string | undefined
 }): VNode | null {
-  const known = kindOf(kind)
+  const kindFilter = kindOf(kind)
   const page = usePages(
     'listTasks',
-    { space, state, ...(known !== 'all' && { kind: known }), limit: rowsAtOnce },
+    { space, state, ...(kindFilter !== 'all' && { kind: kindFilter }), limit: pageSize },
     { after: [{ do: 'watch', space, prefix: 'task/' }] },
   )
   const { value, problem, back } = page
@@ -190,8 +203,8 @@ function List({
       <h2>${titles[state]}</h2>
       <span class="faint small">${space}</span>
     </div>
-    <${Answered} from=${page}>
-      ${({ tasks }: AnswerOf<'listTasks'>) => html`<${FactTable} of=${{ rows: tasks.map((one) => taskRow(space, one)) }} hasHead=${false} />`}
+    <${QueryResult} from=${page}>
+      ${({ tasks }: ResponseOf<'listTasks'>) => html`<${FactTable} of=${{ rows: tasks.map((task) => taskRow(space, task)) }} hasHead=${false} />`}
     <//>
     <${Pager} of=${page} />
   </section>`

@@ -1,8 +1,8 @@
-/** How things outside differ from what is wanted, in all spaces. */
-import type { DriftAnswer, KindReport } from '../../world/report.ts'
-import { askNode, type Problem } from '../live.ts'
+/** Loads the drift reports of all spaces. */
+import type { DriftResponse, KindReport } from '../../world/report.ts'
+import { queryNode, type Problem } from '../live.ts'
 
-export interface SpaceReport extends DriftAnswer {
+export interface SpaceReport extends DriftResponse {
   readonly space: string
 }
 
@@ -10,18 +10,18 @@ export interface Kind extends KindReport {
   readonly space: string
 }
 
-/** Of each space. With more, the heading says so. */
-const mostThings = 500
-export async function reports(): Promise<readonly SpaceReport[]> {
-  const { spaces } = await askNode('spaces', { limit: 1_000 })
+/** Per space. If there are more, the heading says so. */
+const maxResources = 500
+export async function loadDriftReports(): Promise<readonly SpaceReport[]> {
+  const { spaces } = await queryNode('spaces', { limit: 1_000 })
   const all = await Promise.all(spaces.map(({ name }) => reportOf(name)))
   return all.filter(({ kinds }) => kinds.length > 0)
 }
 
-/** A space whose things the token may not read has none for this page. */
+/** A space whose resources the token may not read is treated as having none. */
 async function reportOf(space: string): Promise<SpaceReport> {
   try {
-    return { ...(await askNode('drift', { space, limit: mostThings })), space }
+    return { ...(await queryNode('drift', { space, limit: maxResources })), space }
   } catch (error) {
     if ((error as Problem).code !== 'forbidden') throw error
     return { space, things: [], kinds: [] }

@@ -1,24 +1,24 @@
-/** A thing outside: what is wanted of it, what all sides last agreed on, and what each system shows. */
+/** The details of an external resource: its desired state, the last synced baseline, and what each adapter observes. */
 import type { VNode } from 'preact'
 import { useState } from 'preact/hooks'
 import type { Difference } from '../../../src/tasks/drift/difference.ts'
-import type { ThingReport } from '../../world/report.ts'
-import type { ThingDetails } from '../../world/thing.ts'
+import type { ResourceReport } from '../../world/report.ts'
+import type { ResourceDetails } from '../../world/thing.ts'
 import { randomId } from '../../../src/base/waiting/random-id.ts'
 import { Confirm } from '../confirm.ts'
 import { Dialog } from '../dialog.ts'
 import { html } from '../html.ts'
-import { useAnswer } from '../loaded.ts'
-import { mayI } from '../name.ts'
-import { Answered, Time } from '../parts.ts'
+import { useQuery } from '../loaded.ts'
+import { isUserPermitted } from '../name.ts'
+import { QueryResult, Time } from '../parts.ts'
 import { FieldTable } from './fields.ts'
 
 const everyMs = 5_000
 
-export function ThingScreen({ space, thing }: { readonly space: string; readonly thing: ThingReport }): VNode {
+export function ResourceScreen({ space, thing }: { readonly space: string; readonly thing: ResourceReport }): VNode {
   const { kind, id, differences } = thing
   const [repairing, setRepairing] = useState<Difference>()
-  const details = useAnswer('driftThing', { space, kind, thing: id }, { everyMs })
+  const details = useQuery('driftThing', { space, kind, thing: id }, { everyMs })
   return html`${
       differences.length > 1 &&
       html`<ul class="small differences">
@@ -26,41 +26,49 @@ export function ThingScreen({ space, thing }: { readonly space: string; readonly
       </ul>`
     }
     ${
-      mayI('resolve') &&
-      mayI('write') &&
+      isUserPermitted('resolve') &&
+      isUserPermitted('write') &&
       differences.filter(mayBeRepaired).map(
-        (one) =>
+        (difference) =>
           html`<p>
-            <button type="button" class="btn" onClick=${() => setRepairing(one)}>
-              Repair this one: ${one.would} ${one.system === 'want' ? 'the record' : `it in ${one.system}`}
+            <button type="button" class="btn" onClick=${() => setRepairing(difference)}>
+              Repair this one: ${difference.would}
+              ${difference.system === 'want' ? 'the record' : `it in ${difference.system}`}
             </button>
           </p>`,
       )
     }
-    ${repairing && html`<${RepairOne} space=${space} thing=${thing} difference=${repairing} close=${() => setRepairing(undefined)} />`}
-    <${Answered} from=${details}>
-      ${(all: ThingDetails) =>
-        html`<${FieldTable} of=${all} />
+    ${repairing && html`<${RepairDialog} space=${space} thing=${thing} difference=${repairing} close=${() => setRepairing(undefined)} />`}
+    <${QueryResult} from=${details}>
+      ${(resource: ResourceDetails) =>
+        html`<${FieldTable} of=${resource} />
           <p class="small soft">
-            ${all.next.map(({ atMs, does }) => html`Next, at <${Time} at=${atMs} />: ${does}.${' '}`)}
+            ${resource.next.map(({ atMs, does }) => html`Next, at <${Time} at=${atMs} />: ${does}.${' '}`)}
           </p>`}
     <//>`
 }
 
-/** No sweep repairs it, and nobody is asked about it. The reconciler decides in the end. */
+/**
+ * Reports whether to offer a manual repair: no sweep repairs this drift, and it has not been escalated. The reconciler
+ * makes the final decision.
+ */
 const mayBeRepaired = ({ leftAlone, would, question, triage }: Difference): boolean =>
   leftAlone !== undefined && would !== undefined && question === undefined && triage === 'drift'
 
 interface RepairProps {
   readonly space: string
-  readonly thing: ThingReport
+  readonly thing: ResourceReport
   readonly difference: Difference
   readonly close: () => void
 }
 
-/** A question, its answer, and a look that goes by it. So the record says who wanted the repair. */
-function RepairOne({ space, thing: { kind, tasks, id }, difference, close }: RepairProps): VNode {
-  // One repair, also if the requests are repeated. The difference is the one that was shown.
+/**
+ * Requests a manual repair in three steps: an approval task, its decision, and an observation that cites it. The record
+ * therefore shows who asked for the repair.
+ */
+function RepairDialog({ space, thing: { kind, tasks, id }, difference, close }: RepairProps): VNode {
+  // Capture the request id, so that retries cause only one repair, and the difference, so that it is the one that was
+  // displayed.
   const [{ request, one }] = useState({ request: randomId(), one: difference })
   const { class: name, system, since, would, why, leftAlone } = one
   const task = `${kind}:mend/${request}`

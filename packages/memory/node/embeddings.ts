@@ -1,9 +1,9 @@
-/** Turns texts into vectors: by an endpoint, by a function of the program, or by a model on this host. */
+/** Computes embeddings through an HTTP endpoint, a function supplied by the application, or a local model. */
 import { SkeinError } from '../../../src/base/errors.ts'
 import { limits } from '../../../src/base/limits.ts'
 import { checkOptions } from '../../../src/base/options.ts'
-import { packed } from '../vectors.ts'
-import { EndpointCaller, usualCallBounds } from '../../../src/node/outgoing/caller.ts'
+import { quantize } from '../vectors.ts'
+import { EndpointCaller, defaultCallLimits } from '../../../src/node/outgoing/caller.ts'
 import type { Endpoint } from '../../../src/node/outgoing/endpoint.ts'
 import { LocalModel } from './local-model.ts'
 
@@ -11,18 +11,20 @@ export interface EmbeddingsOptions {
   /** The name of the model. All nodes that embed the texts of a space use the same model. */
   readonly model: string
   /**
-   * An endpoint of the form `/embeddings`, as OpenAI, Ollama, llama.cpp and vLLM have it. Without `url` and `embed`, the model runs on this host. That needs the package
-   * `@huggingface/transformers`.
+   * An `/embeddings` endpoint, as provided by OpenAI, Ollama, llama.cpp and vLLM. Without `url` and `embed`, the model
+   * runs on this host, which requires the package `@huggingface/transformers`.
    */
   readonly url?: string
-  /** The key for the endpoint. */
+  /** The API key for the endpoint. */
   readonly key?: string
   /** Returns one vector for each text. */
   readonly embed?: (texts: readonly string[], signal: AbortSignal) => Promise<readonly ArrayLike<number>[]>
 }
 
-/** Prefixes that models expect before a text, and the shortest useful length of their vectors. From their model cards. */
-const habits: readonly {
+/**
+ * The input prefixes that models expect, and the shortest useful length of their embeddings. From their model cards.
+ */
+const modelConventions: readonly {
   readonly model: RegExp
   readonly query?: string
   readonly fact?: string
@@ -34,9 +36,12 @@ const habits: readonly {
   { model: /text-embedding-3/i, dimensions: 512 },
 ]
 
-/** A search compares only words if the vector of its query takes longer. A guess: people and agents wait that long. */
-const queryMs = 1_000
-const factsMs = 60_000
+/**
+ * A search falls back to words if embedding its query takes longer than this. Untuned: an acceptable wait for users and
+ * agents.
+ */
+const queryTimeoutMs = 1_000
+const factTimeoutMs = 60_000
 
 export class Embeddings {
   readonly model: string
@@ -57,18 +62,22 @@ export class Embeddings {
     this.model = model
     if (url === undefined && embed === undefined) this.#local = new LocalModel(model)
     this.#endpoint =
-      url === undefined ? functionOf(embed ?? ((texts) => this.#local!.embed(texts))) : endpointOf(url, key)
+      url === undefined ? functionEndpoint(embed ?? ((texts) => this.#local!.embed(texts))) : httpEndpoint(url, key)
     const caller = (timeoutMs: number): EndpointCaller =>
-      new EndpointCaller(this.#endpoint, { ...usualCallBounds, attempts: 1, timeoutMs }, now)
-    this.#callers = { query: caller(queryMs), fact: caller(factsMs) }
+      new EndpointCaller(this.#endpoint, { ...defaultCallLimits, attempts: 1, timeoutMs }, now)
+    this.#callers = { query: caller(queryTimeoutMs), fact: caller(factTimeoutMs) }
   }
 
-  /** One vector for each text. Throws if the endpoint does not answer in time, or not as it should. */
+  /** Returns one embedding per text. Throws if the endpoint times out or its response is invalid. */
   async vectors(texts: readonly string[], kind: 'query' | 'fact', signal: AbortSignal): Promise<Int8Array[]> {
-    const habit = habits.find(({ model }) => model.test(this.model))
-    const input = texts.map((text) => `${habit?.[kind] ?? ''}${text.slice(0, limits.embeddedCharacters)}`)
-    const answer = await this.#callers[kind].call('embeddings', { model: this.model, input }, signal)
-    return vectorsIn(answer, texts.length, Math.min(habit?.dimensions ?? Infinity, limits.vectorDimensions))
+    const convention = modelConventions.find(({ model }) => model.test(this.model))
+    const input = texts.map((text) => `${convention?.[kind] ?? ''}${text.slice(0, limits.embeddedCharacters)}`)
+    const response = await this.#callers[kind].call('embeddings', { model: this.model, input }, signal)
+    return parseEmbeddings(
+      response,
+      texts.length,
+      Math.min(convention?.dimensions ?? Infinity, limits.vectorDimensions),
+    )
   }
 
   close(): void {
@@ -80,7 +89,7 @@ interface Body {
   readonly input: readonly string[]
 }
 
-function functionOf(embed: NonNullable<EmbeddingsOptions['embed']>): Endpoint {
+function functionEndpoint(embed: NonNullable<EmbeddingsOptions['embed']>): Endpoint {
   const call = async ({ input }: Body, signal: AbortSignal): Promise<unknown> => {
     const vectors: unknown = await embed(input, signal)
     return { data: Array.isArray(vectors) ? vectors.map((embedding: unknown) => ({ embedding })) : undefined }
@@ -88,26 +97,26 @@ function functionOf(embed: NonNullable<EmbeddingsOptions['embed']>): Endpoint {
   return { kind: 'function', call }
 }
 
-function endpointOf(url: string, key: string | undefined): Endpoint {
+function httpEndpoint(url: string, key: string | undefined): Endpoint {
   const target = new URL(url)
   if (!target.pathname.endsWith('/embeddings')) target.pathname = `${target.pathname.replace(/\/$/, '')}/embeddings`
   return {
     kind: 'webhook',
     url: target.href,
-    // Only the operator names the address, and models usually run on the same host.
+    // Only the operator configures this address, and models usually run on the same host.
     allowPrivate: true,
     answerBytes: limits.embeddingsBytes,
     ...(key !== undefined && { headers: { authorization: `Bearer ${key}` } }),
   }
 }
 
-/** Reads an answer of the form `{ data: [{ index, embedding }] }`. */
-function vectorsIn(answer: unknown, count: number, dimensions: number): Int8Array[] {
-  const { data } = Object(answer) as { readonly data?: unknown }
+/** Parses a response of the form `{ data: [{ index, embedding }] }`. */
+function parseEmbeddings(response: unknown, count: number, dimensions: number): Int8Array[] {
+  const { data } = Object(response) as { readonly data?: unknown }
   if (!Array.isArray(data) || data.length !== count) throw new Error(`the answer does not have ${count} embeddings`)
   const vectors: Int8Array[] = []
-  for (const [place, item] of data.entries()) {
-    const { embedding, index = place } = Object(item) as {
+  for (const [position, item] of data.entries()) {
+    const { embedding, index = position } = Object(item) as {
       readonly embedding?: ArrayLike<unknown>
       readonly index?: unknown
     }
@@ -115,7 +124,7 @@ function vectorsIn(answer: unknown, count: number, dimensions: number): Int8Arra
     if (numbers.length < 2 || !numbers.every(Number.isFinite)) throw new Error('an embedding is no list of numbers')
     if (!Number.isInteger(index) || (index as number) < 0 || (index as number) >= count)
       throw new Error('an embedding has no place')
-    vectors[index as number] = packed((numbers as number[]).slice(0, dimensions))
+    vectors[index as number] = quantize((numbers as number[]).slice(0, dimensions))
   }
   const [first] = vectors
   for (let at = 0; at < count; at++) {
@@ -124,6 +133,6 @@ function vectorsIn(answer: unknown, count: number, dimensions: number): Int8Arra
   return vectors
 }
 
-function invalid(what: string): SkeinError {
-  return new SkeinError('invalid_argument', `embeddings: ${what}`)
+function invalid(message: string): SkeinError {
+  return new SkeinError('invalid_argument', `embeddings: ${message}`)
 }

@@ -1,6 +1,6 @@
 /**
- * A small embedding model on this host, run by the package `@huggingface/transformers`. The user installs that package, and it downloads the model once. The model runs in a
- * thread of its own, because it would block the node for a second.
+ * Runs a small embedding model on this host with `@huggingface/transformers`. The user installs that package, which
+ * downloads the model once. The model runs in a worker thread, because it would otherwise block the node for a second.
  */
 import { createRequire } from 'node:module'
 import { homedir } from 'node:os'
@@ -9,10 +9,10 @@ import { Worker } from 'node:worker_threads'
 
 const transformers = '@huggingface/transformers'
 
-/** Texts in one step, so that a query waits for few others. A guess: some 50 ms. */
-const atOnce = 8
+/** Texts per batch, kept small so that a query waits behind few others. Untuned: about 50 ms. */
+const batchSize = 8
 
-const program = `
+const workerSource = `
 const { parentPort, workerData } = require('node:worker_threads')
 const { env, pipeline } = require(workerData.from)
 env.cacheDir = workerData.cacheDir
@@ -29,7 +29,7 @@ parentPort.on('message', async ({ id, texts }) => {
 })
 `
 
-interface Answer {
+interface WorkerResponse {
   readonly id: number
   readonly vectors?: readonly number[][]
   readonly why?: string
@@ -38,11 +38,14 @@ interface Answer {
 export class LocalModel {
   readonly #model: string
   readonly #from: readonly string[]
-  readonly #waiting = new Map<number, PromiseWithResolvers<readonly number[][]>>()
+  readonly #pending = new Map<number, PromiseWithResolvers<readonly number[][]>>()
   #worker: Worker | undefined
-  #asked = 0
+  #nextId = 0
 
-  /** `from`: the files beside which the package is looked for. By default these are Skein itself, and the working directory. */
+  /**
+   * `from` lists the files relative to which the package is resolved: by default Skein itself and the working
+   * directory.
+   */
   constructor(model: string, from: readonly string[] = [import.meta.url, join(process.cwd(), 'package.json')]) {
     this.#model = model
     this.#from = from
@@ -50,41 +53,41 @@ export class LocalModel {
 
   async embed(texts: readonly string[]): Promise<readonly number[][]> {
     const vectors: number[][] = []
-    for (let from = 0; from < texts.length; from += atOnce) {
-      vectors.push(...(await this.#ask(texts.slice(from, from + atOnce))))
+    for (let from = 0; from < texts.length; from += batchSize) {
+      vectors.push(...(await this.#request(texts.slice(from, from + batchSize))))
     }
     return vectors
   }
 
-  #ask(texts: readonly string[]): Promise<readonly number[][]> {
+  #request(texts: readonly string[]): Promise<readonly number[][]> {
     this.#worker ??= this.#start()
-    const answer = Promise.withResolvers<readonly number[][]>()
-    const id = this.#asked++
-    this.#waiting.set(id, answer)
+    const response = Promise.withResolvers<readonly number[][]>()
+    const id = this.#nextId++
+    this.#pending.set(id, response)
     this.#worker.postMessage({ id, texts })
-    return answer.promise
+    return response.promise
   }
 
   #start(): Worker {
     const cacheDir = join(homedir(), '.cache', 'skein', 'models')
-    const worker = new Worker(program, {
+    const worker = new Worker(workerSource, {
       eval: true,
-      workerData: { model: this.#model, from: installed(this.#from), cacheDir },
+      workerData: { model: this.#model, from: resolveTransformers(this.#from), cacheDir },
     })
     worker.unref()
-    worker.on('message', ({ id, vectors, why }: Answer) => {
-      const answer = this.#waiting.get(id)
-      this.#waiting.delete(id)
-      if (vectors === undefined) answer?.reject(new Error(`${this.#model}: ${why ?? ''}`))
-      else answer?.resolve(vectors)
+    worker.on('message', ({ id, vectors, why }: WorkerResponse) => {
+      const response = this.#pending.get(id)
+      this.#pending.delete(id)
+      if (vectors === undefined) response?.reject(new Error(`${this.#model}: ${why ?? ''}`))
+      else response?.resolve(vectors)
     })
-    const end = (why: Error): void => {
+    const failAll = (error: Error): void => {
       if (this.#worker === worker) this.#worker = undefined
-      for (const answer of this.#waiting.values()) answer.reject(why)
-      this.#waiting.clear()
+      for (const response of this.#pending.values()) response.reject(error)
+      this.#pending.clear()
     }
-    worker.on('error', end)
-    worker.on('exit', () => end(new Error('the thread of the model ended')))
+    worker.on('error', failAll)
+    worker.on('exit', () => failAll(new Error('the thread of the model ended')))
     return worker
   }
 
@@ -93,7 +96,7 @@ export class LocalModel {
   }
 }
 
-function installed(from: readonly string[]): string {
+function resolveTransformers(from: readonly string[]): string {
   for (const file of from) {
     try {
       return createRequire(file).resolve(transformers)

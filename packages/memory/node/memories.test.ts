@@ -7,8 +7,8 @@ import { text as bodyOf } from 'node:stream/consumers'
 import { afterEach, expect, test, vi } from 'vitest'
 import type { EmbeddingsOptions } from './embeddings.ts'
 import type { Fields } from '../../../src/base/value.ts'
-import { entryOf, indexed, keyOfText, memoryRecord } from '../layout.ts'
-import { storedVector } from '../stored-vector.ts'
+import { entryOf, toIndexedMemory, keyOfText, memoryRecord } from '../layout.ts'
+import { encodeEmbedding } from '../stored-vector.ts'
 import { openNode, type OpenOptions } from '../../../src/node/open/open.ts'
 import type { Transaction } from '../../../src/node/api/transaction.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
@@ -142,8 +142,8 @@ test('vectors of version 0.2 are kept until they are renewed, and a search says 
   expect(await memoriesOf(node).search(spaceOf(node), 'tea')).toMatchObject({ by: ['words'], waiting: 1 })
   await expect.poll(async () => (await search(node, 'mail')).by).toContain('meaning')
   const record = node.space('memory').record<Fields>(letters)
-  const { text, meaning } = indexed(letters, record.get().value) as Record<string, string>
-  record.set({ vector: storedVector('synonyms', text!, Int8Array.from([1, 127, 0, 0])) })
+  const { text, meaning } = toIndexedMemory(letters, record.get().value) as Record<string, string>
+  record.set({ vector: encodeEmbedding('synonyms', text!, Int8Array.from([1, 127, 0, 0])) })
   calls.length = 0
   expect(await search(node, 'mail')).toEqual({ keys: [letters], by: ['words', 'meaning'] })
   expect(calls).toEqual(['mail'])

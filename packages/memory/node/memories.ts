@@ -1,40 +1,48 @@
-/** The indexes of all spaces whose memories are searched, or embedded, on this node. */
+/** Holds the indexes of all spaces whose memories this node searches or embeds. */
 import { getHeapStatistics } from 'node:v8'
 import { SkeinError } from '../../../src/base/errors.ts'
-import { placeOf } from '../../../src/tasks/rotation.ts'
-import { isRemembered } from '../layout.ts'
-import { SharedRoom } from '../memory-index.ts'
-import type { Applied } from '../../../src/replica/replica.ts'
+import { rendezvousRank } from '../../../src/tasks/rotation.ts'
+import { isMemoryKey } from '../layout.ts'
+import { IndexQuota } from '../memory-index.ts'
+import type { AppliedDelta } from '../../../src/replica/replica.ts'
 import type { Space } from '../../../src/replica/space.ts'
 import { SpaceHandle } from '../../../src/node/api/space-handle.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
-import type { NodePart } from '../../../src/node/part.ts'
+import type { NodeHooks } from '../../../src/node/part.ts'
 import type { MemoryOptions } from '../product.ts'
 import { Embeddings } from './embeddings.ts'
-import { SpaceMemory, type MemoryAnswer, type MemorySearch } from './space-memory.ts'
+import { SpaceMemory, type MemorySearchResult, type MemorySearchOptions } from './space-memory.ts'
 
-/** Bytes of memory for the words of all indexes, if the heap is not small. One writer gets half. A guess: that is enough for some 200,000 facts. */
-const indexBytes = 256 * 2 ** 20
+/**
+ * Memory limit for all word indexes together, reduced on a small heap. A single writer gets half. Untuned: enough for
+ * about 200,000 facts.
+ */
+const maxIndexBytes = 256 * 2 ** 20
 const heapShare = 0.25
 
-/** For each node that is opened with these options. Throws `invalid_argument` if one is not valid. */
+/**
+ * Returns a factory that creates the `Memories` of each node opened with these options. Throws `invalid_argument` if an
+ * option is invalid.
+ */
 export function memoriesWith({ embeddings }: MemoryOptions): (node: SkeinNode) => Memories {
   const model = embeddings && new Embeddings(embeddings, Date.now)
   return (node) => new Memories(node, model)
 }
 
-/** Throws for a node at an earlier moment: only the present has an index. */
+/**
+ * Returns the node's `Memories`. Throws for a point-in-time view of a node, because only the current state is indexed.
+ */
 export function memoriesOf(node: SkeinNode): Memories {
   const memories = node.parts.find((part) => part instanceof Memories)
   if (memories !== undefined) return memories
   throw new SkeinError('invalid_argument', 'this node was opened without a memory')
 }
 
-export class Memories implements NodePart {
+export class Memories implements NodeHooks {
   readonly #node: SkeinNode
   readonly #embeddings: Embeddings | undefined
   readonly #spaces = new Map<Space, SpaceMemory>()
-  readonly #room = new SharedRoom(Math.min(indexBytes, heapShare * getHeapStatistics().heap_size_limit))
+  readonly #quota = new IndexQuota(Math.min(maxIndexBytes, heapShare * getHeapStatistics().heap_size_limit))
 
   /** Without `embeddings`, the node compares only words. */
   constructor(node: SkeinNode, embeddings: Embeddings | undefined) {
@@ -42,12 +50,12 @@ export class Memories implements NodePart {
     this.#embeddings = embeddings
   }
 
-  /** The memories that fit a query. */
-  async search(space: Space, query: string, options: MemorySearch = {}): Promise<MemoryAnswer> {
+  /** Returns the memories that match a query. */
+  async search(space: Space, query: string, options: MemorySearchOptions = {}): Promise<MemorySearchResult> {
     for (;;) {
-      const answer = await this.of(space).search(query, options)
-      // Without an answer, a snapshot has replaced the space during the search: search again.
-      if (answer !== undefined) return answer
+      const result = await this.of(space).search(query, options)
+      // No result means that a snapshot replaced the space during the search, so retry.
+      if (result !== undefined) return result
     }
   }
 
@@ -61,25 +69,28 @@ export class Memories implements NodePart {
     memory = new SpaceMemory({
       space: new SpaceHandle(node, space, undefined),
       embeddings: this.#embeddings,
-      room: this.#room,
+      room: this.#quota,
       entries: (prefix, read) => node.scans.entries(space, prefix, '', read),
-      place: (key) => placeOf(node.id, holders(), key),
+      place: (key) => rendezvousRank(node.id, holders(), key),
     })
     this.#spaces.set(space, memory)
     return memory
   }
 
-  /** Undefined if nobody has searched the space since the start of the node, and it has no model. */
+  /**
+   * Returns the space's index, or undefined if none has been built: the space has not been searched since startup, and
+   * the node has no model.
+   */
   ifIndexed(space: Space | undefined): SpaceMemory | undefined {
     return space && this.#spaces.get(space)
   }
 
-  applied({ space, delta, own }: Applied): void {
+  applied({ space, delta, own }: AppliedDelta): void {
     const memory = this.#spaces.get(space)
     if (memory === undefined && this.#embeddings === undefined) return
     const keys = new Set<string>()
-    for (const { key } of delta.clears) if (isRemembered(key)) keys.add(key)
-    for (const { key } of delta.writes) if (isRemembered(key)) keys.add(key)
+    for (const { key } of delta.clears) if (isMemoryKey(key)) keys.add(key)
+    for (const { key } of delta.writes) if (isMemoryKey(key)) keys.add(key)
     if (keys.size > 0) (memory ?? this.of(space)).changed(keys, own)
   }
 
@@ -89,7 +100,7 @@ export class Memories implements NodePart {
     this.#spaces.delete(space)
   }
 
-  /** Its index is built again from the snapshot. */
+  /** Discards the index, which is later rebuilt from the merged snapshot. */
   merged(space: Space): void {
     this.ended(space)
   }

@@ -1,10 +1,12 @@
-/** A checker watches a run independently: it receives the events, and reports broken rules. */
+/**
+ * The interface of checkers, which observe a run independently: they receive its events and report violated invariants.
+ */
 import type { CustomFunctions } from '../../../src/conflicts/rules/custom.ts'
 import type { MachineEvent } from '../../../src/node/machine/input-output.ts'
 import type { ConflictJob } from '../../../src/conflicts/decide/conflict-jobs.ts'
-import type { Applied } from '../../../src/replica/replica.ts'
+import type { AppliedDelta } from '../../../src/replica/replica.ts'
 import type { Space } from '../../../src/replica/space.ts'
-import type { Host, Life } from './host.ts'
+import type { Host, NodeRun } from './host.ts'
 import type { Ledger } from './ledger.ts'
 import type { SimOptions } from './options.ts'
 
@@ -15,7 +17,7 @@ export interface Violation {
   readonly at: number
 }
 
-/** The parts of the run that a checker can see. */
+/** The view of the run that a checker receives. */
 export interface Scene {
   readonly now: number
   readonly options: SimOptions
@@ -27,37 +29,40 @@ export interface Scene {
   holders(space: string): readonly Host[]
   violate(rule: string, what: string): void
   count(what: string): void
-  /** Does something at that virtual time. */
+  /** Schedules a callback at the given virtual time. */
   plan(at: number, run: () => void): void
   readonly counts: ReadonlyMap<string, number>
-  /** A directory was lost, restored or copied. Promises that depend on a single disk no longer hold. */
+  /** A data directory was lost, restored or copied, so guarantees that depend on a single disk no longer hold. */
   readonly rolledBack: boolean
   readonly healed: boolean
-  /** A running memory was cloned, so a dot may stand for two writes until the fork is settled. */
+  /** A running node's memory was cloned, so a dot may identify two writes until the fork is resolved. */
   readonly cloned: boolean
   /** When a disk last lost content. */
   readonly lostAt: number
-  /** Rows were lost silently, possibly the last copies of their content. */
+  /** Rows were lost silently, possibly including the last copies of their content. */
   readonly damaged: boolean
 }
 
 export interface Checker {
-  /** A node was opened. Its spaces are as the disk had them. */
-  opened?(host: Host, life: Life): void
-  /** The node reports a delta. Its replica may hold later changes of the same step already. */
-  applied?(host: Host, life: Life, event: Applied): void
-  merged?(host: Host, life: Life, space: Space): void
-  /** A batch is on the disk, and the machine knows it. */
+  /** A node has started, with its spaces as loaded from disk. */
+  opened?(host: Host, life: NodeRun): void
+  /** The node reports a delta. Its replica may already hold later changes from the same step. */
+  applied?(host: Host, life: NodeRun, event: AppliedDelta): void
+  merged?(host: Host, life: NodeRun, space: Space): void
+  /** A batch is on disk, and the machine has been notified. */
   stored?(host: Host): void
   event?(host: Host, event: MachineEvent): void
   notified?(host: Host, job: ConflictJob): void
-  /** The node reports that a peer broke the protocol. */
+  /** The node reports that a peer violated the protocol. */
   accused?(host: Host, code: string, what: string): void
-  /** The machine has handled an input, and everything that came of it is carried out. */
-  stepped?(host: Host, life: Life): void
-  sent?(host: Host, life: Life, bytes: Uint8Array): void
-  /** What is still going on, although all faults have healed and all replicas are equal. It must come to an end. */
+  /** The machine has handled an input, and all its outputs have been executed. */
+  stepped?(host: Host, life: NodeRun): void
+  sent?(host: Host, life: NodeRun, bytes: Uint8Array): void
+  /**
+   * Describes work that is still pending after all faults have healed and the replicas have converged. That work must
+   * eventually finish.
+   */
   waitsFor?(): string | undefined
-  /** All faults have healed, and all replicas are equal. */
+  /** All faults have healed, and the replicas have converged. */
   quiet?(): void
 }

@@ -1,9 +1,10 @@
 /**
- * Random operations for every type, used by the laws and the simulator. Each type has one line in `workload`. Values
- * and names come from small pools, so that writers collide. The pools include values that JavaScript code often gets
- * wrong: -0, numbers that look like integers, integer-like keys, text beyond the BMP, and names that objects inherit.
+ * Random operations for every CRDT type, used by the law tests and the simulator. Each type has one entry in
+ * `workload`. Values and names come from small pools, so that writers collide. The pools include values that JavaScript
+ * code often mishandles: -0, numbers that look like integers, integer-like keys, text beyond the BMP, and inherited
+ * property names.
  *
- * An operation may be refused (a stale fence, a position that another writer removed). Callers must expect that.
+ * An operation may be rejected (a stale fence, a position that another writer removed). Callers must expect that.
  */
 import type { Prng } from '../../../src/base/prng.ts'
 import type { Value } from '../../../src/base/value.ts'
@@ -28,18 +29,18 @@ export function anyValue(chance: Prng, depth: number = 2): unknown {
   return Object.fromEntries(repeat(chance, 3, () => [chance.pick(names), anyValue(chance, depth - 1)]))
 }
 
-function repeat<T>(chance: Prng, most: number, make: () => T): T[] {
-  return Array.from({ length: chance.below(most + 1) }, make)
+function repeat<T>(chance: Prng, max: number, make: () => T): T[] {
+  return Array.from({ length: chance.below(max + 1) }, make)
 }
 
-function some<T>(chance: Prng, most: number, make: () => T): T[] {
-  return [make(), ...repeat(chance, most - 1, make)]
+function repeatAtLeastOnce<T>(chance: Prng, max: number, make: () => T): T[] {
+  return [make(), ...repeat(chance, max - 1, make)]
 }
 
 /** Nested fields with few names, so that scalars and objects collide at one path. */
 function someFields(chance: Prng, depth: number): Record<string, unknown> {
   return Object.fromEntries(
-    some(chance, 2, () => {
+    repeatAtLeastOnce(chance, 2, () => {
       const value =
         depth > 0 && chance.chance(0.4) ? someFields(chance, depth - 1) : chance.pick([1, 2, 'x', {}, [1], null])
       return [chance.pick(['a', 'b', 'c', '1']), chance.chance(0.05) ? undefined : value]
@@ -56,12 +57,14 @@ export const workload: Readonly<Record<string, Generator>> = {
       const fields = someFields(chance, 2)
       return ['1' in fields ? 'replace' : 'set', { fields }]
     }
-    const paths = some(chance, 2, () => chance.pick(['a', 'b', ['a', 'b'], ['a', 'b', 'c'], ['b', 'c'], '1']))
+    const paths = repeatAtLeastOnce(chance, 2, () =>
+      chance.pick(['a', 'b', ['a', 'b'], ['a', 'b', 'c'], ['b', 'c'], '1']),
+    )
     return ['unset', { paths }]
   },
   counter: (chance) => ['incr', { by: chance.pick([0, 1, 1, 2, -1, -3, 1000, -70_000]) }],
   set: (chance) => {
-    const values = some(chance, 3, () => chance.pick(elements))
+    const values = repeatAtLeastOnce(chance, 3, () => chance.pick(elements))
     if (chance.chance(0.55)) return ['add', { values }]
     return ['remove', chance.chance(0.3) ? { values, wins: 'remove' } : { values }]
   },
@@ -77,7 +80,8 @@ export const workload: Readonly<Record<string, Generator>> = {
     const { length } = value as readonly unknown[]
     const at = chance.below(length + 1)
     // Unique values, so that checkers can tell the items apart.
-    if (at === length || chance.chance(0.5)) return ['insert', { at, values: some(chance, 3, () => chance.uint32()) }]
+    if (at === length || chance.chance(0.5))
+      return ['insert', { at, values: repeatAtLeastOnce(chance, 3, () => chance.uint32()) }]
     if (chance.chance(0.5)) return ['remove', { at, count: chance.below(Math.min(3, length - at) + 1) }]
     return ['move', { from: at, to: chance.below(length) }]
   },
@@ -86,7 +90,7 @@ export const workload: Readonly<Record<string, Generator>> = {
     const origins = Object.keys(rights)
     const amount = chance.pick([1, 2, 5, 30])
     if (origins.length === 0 || chance.chance(0.2)) return ['grant', { amount: 10 * amount }]
-    // Ids are issued in this form. Most of these guesses belong to others, or are already settled.
+    // Reservation ids have this form. Most of these guesses belong to other origins, or are already settled.
     const id = `${chance.pick(origins).slice(16)}-${1 + chance.below(3)}`
     return chance.pick<Step>([
       ['spend', { amount }],
@@ -112,10 +116,12 @@ export const workload: Readonly<Record<string, Generator>> = {
   },
   claim: (chance, value) => {
     const { fence = 0 } = (value ?? {}) as { readonly fence?: number }
-    const named = chance.chance(0.8) ? fence : 1 + chance.below(fence + 2)
+    const claimedFence = chance.chance(0.8) ? fence : 1 + chance.below(fence + 2)
     const owner = chance.chance(0.3) ? { owner: chance.pick(['agent-a', 'agent-b']) } : {}
     const ttlMs = chance.pick([1, 3, 1000])
-    if (chance.chance(0.5) || named < 1) return ['acquire', { ttlMs, ...owner }]
-    return chance.chance(0.5) ? ['renew', { fence: named, ttlMs, ...owner }] : ['release', { fence: named, ...owner }]
+    if (chance.chance(0.5) || claimedFence < 1) return ['acquire', { ttlMs, ...owner }]
+    return chance.chance(0.5)
+      ? ['renew', { fence: claimedFence, ttlMs, ...owner }]
+      : ['release', { fence: claimedFence, ...owner }]
   },
 } satisfies Record<TypeName, Generator>

@@ -1,6 +1,7 @@
 /**
- * A simulated disk with the guarantees of the store: batches are atomic and ordered, a power cut loses an unsynced tail, a full disk
- * refuses writes, and damaged rows are unreadable or missing. `base` holds the rows that survive a power cut.
+ * A simulated disk with the store's guarantees and faults: batches are atomic and ordered, a power failure loses an
+ * unsynced tail, a full disk rejects writes, and corrupt rows are unreadable or missing. `#base` holds the rows that
+ * survive a power failure.
  */
 import { binaryString } from '../../../src/base/bytes.ts'
 import { SkeinError } from '../../../src/base/errors.ts'
@@ -9,26 +10,26 @@ import type { Row, RowRange, RowReader, RowSink } from '../../../src/base/rows.t
 import type { OriginId } from '../../../src/crdt/dot.ts'
 import { SortedRows } from '../../../src/base/sorted-rows.ts'
 
-/** With `os`, a batch counts once the operating system has it, and a power cut may lose it. */
+/** With `os`, a batch is acknowledged once the operating system has it, and a power failure may lose it. */
 export type DiskDurability = 'os' | 'disk'
 
-/** For each space, up to which sequence of each origin its rows go. */
-export type Reach = ReadonlyMap<string, ReadonlyMap<OriginId, number>>
+/** For each space, the version vector that the stored rows cover. */
+export type StoredVectors = ReadonlyMap<string, ReadonlyMap<OriginId, number>>
 
-interface Image {
+interface DiskImage {
   readonly rows: SortedRows
-  reach: Reach
-  /** Some of its rows are not what was written. */
+  reach: StoredVectors
+  /** Whether some rows are corrupt. */
   damaged: boolean
 }
 
-const all: RowRange = { gte: Uint8Array.of(), lt: Uint8Array.of(0xff) }
+const allRows: RowRange = { gte: Uint8Array.of(), lt: Uint8Array.of(0xff) }
 
 export class SimBatch implements RowSink {
   readonly operations: (readonly [key: Uint8Array, value: Uint8Array | undefined])[] = []
-  reach: Reach = new Map()
+  reach: StoredVectors = new Map()
   number = 0
-  /** The disk was full when this should have been written. */
+  /** Whether the batch was rejected because the disk was full. */
   refused = false
 
   put(key: Uint8Array, value: Uint8Array): void {
@@ -41,43 +42,43 @@ export class SimBatch implements RowSink {
 }
 
 export class SimDisk implements RowReader {
-  /** Writes are refused until then. */
+  /** Writes are rejected until this time. */
   fullUntil = 0
-  /** Until then, each write takes `slowMs` longer. */
+  /** Until this time, each write takes `slowMs` longer. */
   slowUntil = 0
   slowMs = 0
   version = 0
-  /** Identifies the directory. Writes that were in flight to an earlier one do not arrive. */
+  /** Identifies the data directory. Writes in flight to an earlier directory are discarded. */
   directory = 1
-  #now: Image = nothing()
-  #base: Image = nothing()
+  #current: DiskImage = emptyImage()
+  #base: DiskImage = emptyImage()
   #unsynced: SimBatch[] = []
-  #backup: Image | undefined
+  #backup: DiskImage | undefined
   readonly #unreadable = new Set<string>()
 
   get(key: Uint8Array): Uint8Array | undefined {
     if (this.#unreadable.size > 0 && this.#unreadable.has(binaryString(key))) {
       throw new SkeinError('store_damaged', 'A row does not have the checksum that was written with it.')
     }
-    return this.#now.rows.get(key)
+    return this.#current.rows.get(key)
   }
 
-  /** What the rows that survive a kill of the process have seen. */
-  get reach(): Reach {
-    return this.#now.reach
+  /** The version vectors of the rows that survive a process kill. */
+  get reach(): StoredVectors {
+    return this.#current.reach
   }
 
-  /** What the rows that survive a power cut have seen. */
-  get surelyReach(): Reach {
+  /** The version vectors of the rows that survive a power failure. */
+  get surelyReach(): StoredVectors {
     return this.#base.reach
   }
 
   get damaged(): boolean {
-    return this.#now.damaged
+    return this.#current.damaged
   }
 
   get size(): number {
-    return this.#now.rows.list(all).length
+    return this.#current.rows.list(allRows).length
   }
 
   get unsynced(): number {
@@ -86,83 +87,86 @@ export class SimDisk implements RowReader {
 
   apply(batch: SimBatch): void {
     this.version++
-    fold(this.#now, batch)
+    applyBatch(this.#current, batch)
     for (const [key] of batch.operations) this.#unreadable.delete(binaryString(key))
     this.#unsynced.push(batch)
   }
 
   sync(): void {
-    for (const batch of this.#unsynced) fold(this.#base, batch)
+    for (const batch of this.#unsynced) applyBatch(this.#base, batch)
     this.#unsynced = []
   }
 
-  /** Simulates a power cut, which keeps a prefix of the unsynced batches. Returns how many batches were lost. */
+  /**
+   * Simulates a power failure, which preserves a random prefix of the unsynced batches. Returns the number of batches
+   * lost.
+   */
   powerCut(chance: Prng): number {
-    const kept = chance.below(this.#unsynced.length + 1)
-    const lost = this.#unsynced.length - kept
+    const survivors = chance.below(this.#unsynced.length + 1)
+    const lost = this.#unsynced.length - survivors
     if (lost > 0) this.version++
-    for (const batch of this.#unsynced.slice(0, kept)) fold(this.#base, batch)
+    for (const batch of this.#unsynced.slice(0, survivors)) applyBatch(this.#base, batch)
     this.#unsynced = []
-    this.#now = copy(this.#base)
+    this.#current = copy(this.#base)
     return lost
   }
 
-  /** In key order. */
+  /** Lists the rows of a range in key order. */
   list(range: RowRange): readonly Row[] {
-    const found = this.#now.rows.list(range)
-    if (this.#unreadable.size > 0 && found.some(([key]) => this.#unreadable.has(binaryString(key)))) {
+    const rows = this.#current.rows.list(range)
+    if (this.#unreadable.size > 0 && rows.some(([key]) => this.#unreadable.has(binaryString(key)))) {
       throw new SkeinError('store_damaged', 'A row cannot be read.')
     }
-    return found
+    return rows
   }
 
   /** The content of all rows, including unreadable ones. */
   get values(): Uint8Array[] {
-    return this.#now.rows.list(all).map(([, value]) => value)
+    return this.#current.rows.list(allRows).map(([, value]) => value)
   }
 
   snapshot(): SimDisk {
     const view = new SimDisk()
-    view.#now = copy(this.#now)
+    view.#current = copy(this.#current)
     for (const name of this.#unreadable) view.#unreadable.add(name)
     return view
   }
 
   backUp(): void {
-    this.#backup = copy(this.#now)
+    this.#backup = copy(this.#current)
   }
 
   restore(): boolean {
     if (this.#backup === undefined) return false
-    this.#become(this.#backup)
+    this.#replaceWith(this.#backup)
     return true
   }
 
   wipe(): void {
-    this.#become(nothing())
+    this.#replaceWith(emptyImage())
   }
 
   copyOf(other: SimDisk): void {
-    this.#become(other.#now)
+    this.#replaceWith(other.#current)
   }
 
-  /** Loses a row of `tables`, or makes it unreadable. Returns whether there was one. */
+  /** Deletes a random row of `tables`, or makes it unreadable. Returns false if there is no such row. */
   damage(how: 'vanish' | 'unreadable', tables: readonly number[], chance: Prng): boolean {
-    const rows = this.#now.rows.list(all).filter(([key]) => tables.includes(key[0] as number))
+    const rows = this.#current.rows.list(allRows).filter(([key]) => tables.includes(key[0] as number))
     if (rows.length === 0) return false
     const [key] = chance.pick(rows)
     this.version++
-    this.#now.damaged = true
+    this.#current.damaged = true
     this.#base.damaged = true
     if (how === 'unreadable') this.#unreadable.add(binaryString(key))
-    else for (const { rows } of [this.#now, this.#base]) rows.del(key)
+    else for (const { rows } of [this.#current, this.#base]) rows.del(key)
     return true
   }
 
-  #become(image: Image): void {
+  #replaceWith(image: DiskImage): void {
     this.directory++
     this.version++
-    this.#now = copy(image)
+    this.#current = copy(image)
     this.#base = copy(image)
     this.#unsynced = []
     this.#unreadable.clear()
@@ -170,18 +174,18 @@ export class SimDisk implements RowReader {
   }
 }
 
-function nothing(): Image {
+function emptyImage(): DiskImage {
   return { rows: new SortedRows(), reach: new Map(), damaged: false }
 }
 
-function copy({ rows, reach, damaged }: Image): Image {
+function copy({ rows, reach, damaged }: DiskImage): DiskImage {
   return { rows: rows.copy(), reach, damaged }
 }
 
-function fold(into: Image, { operations, reach }: SimBatch): void {
+function applyBatch(image: DiskImage, { operations, reach }: SimBatch): void {
   for (const [key, value] of operations) {
-    if (value === undefined) into.rows.del(key)
-    else into.rows.put(key, value)
+    if (value === undefined) image.rows.del(key)
+    else image.rows.put(key, value)
   }
-  into.reach = reach
+  image.reach = reach
 }

@@ -1,10 +1,10 @@
-/** Runs the scans of secondary indexes at once, where a real node runs them in the background. */
+/** Builds secondary indexes synchronously. A real node runs these scans in the background. */
 import { compareUtf8 } from '../../../src/base/bytes.ts'
 import type { Row, RowRange } from '../../../src/base/rows.ts'
 import { entryKeyOf, spaceRange, table } from '../../../src/replica/row-keys.ts'
 import type { Space } from '../../../src/replica/space.ts'
 
-/** `list` returns stored rows. Those of dropped indexes are left, because nothing reads them. */
+/** `list` returns stored rows. Rows of dropped indexes are not deleted, because nothing reads them. */
 export function buildIndexes(space: Space, list: (range: RowRange) => readonly Row[]): void {
   for (let scan = space.indexes.nextScan(); scan !== undefined && !space.deleted; scan = space.indexes.nextScan()) {
     const { prefix, after } = scan

@@ -1,16 +1,19 @@
-/** Acknowledged writes, and the disks that hold them. A write is excused once the last disk with it is lost. */
+/**
+ * Tracks acknowledged writes and the disks that hold them. A write is excused from durability once the last disk that
+ * holds it is lost.
+ */
 import type { Dot } from '../../../src/crdt/dot.ts'
-import type { Reach } from './disk.ts'
+import type { StoredVectors } from './disk.ts'
 import type { IssuedWrite } from './workload.ts'
 
-export interface Promised extends IssuedWrite {
+export interface TrackedWrite extends IssuedWrite {
   readonly dot: Dot
   acknowledged: boolean
   excused: boolean
 }
 
 export class Ledger {
-  readonly all: Promised[] = []
+  readonly all: TrackedWrite[] = []
   readonly #deleted = new Set<string>()
   readonly #lost = new Set<number>()
 
@@ -19,38 +22,43 @@ export class Ledger {
     if (dot !== undefined) this.all.push({ ...written, dot, acknowledged: false, excused: false })
   }
 
-  /** The space was deleted. Its writes need not be kept, even if the deletion itself is lost with a disk. */
+  /** Records the deletion of a space. Its writes need not survive, even if the deletion itself is lost with a disk. */
   spaceDeleted(spaceId: string): void {
     this.#deleted.add(spaceId)
   }
 
-  /** The acknowledged writes that must be kept. */
-  get owed(): readonly Promised[] {
-    return this.all.filter((one) => one.acknowledged && !one.excused && !this.#deleted.has(one.space.id))
+  /** The acknowledged writes that must survive. */
+  get owed(): readonly TrackedWrite[] {
+    return this.all.filter((write) => write.acknowledged && !write.excused && !this.#deleted.has(write.space.id))
   }
 
-  /** A node was lost for good. Nobody receives its acknowledgements from now on. */
+  /** Records that a node is permanently lost. Its later acknowledgements reach no client. */
   nodeLost(node: number): void {
     this.#lost.add(node)
   }
 
-  /** A batch is on the disk, so its writes are acknowledged. */
+  /** Records that a batch is on disk, which acknowledges its writes. */
   stored(node: number, life: number, batch: number): void {
     if (this.#lost.has(node)) return
-    for (const one of this.all) {
-      if (one.host.index === node && one.life.number === life && one.batch <= batch) one.acknowledged = true
+    for (const write of this.all) {
+      if (write.host.index === node && write.life.number === life && write.batch <= batch) write.acknowledged = true
     }
   }
 
-  /** A disk has lost part of its content. `others` is the content of the other disks. */
-  diskLost(before: Reach, after: Reach, others: readonly Reach[]): number {
-    const lost = this.all.filter((one) => one.acknowledged && !one.excused && has(before, one) && !has(after, one))
-    const excused = lost.filter((one) => !others.some((reach) => has(reach, one)))
-    for (const one of excused) one.excused = true
+  /**
+   * Records that a disk lost content, and returns the number of writes excused. `others` is the content of the other
+   * disks.
+   */
+  diskLost(before: StoredVectors, after: StoredVectors, others: readonly StoredVectors[]): number {
+    const lost = this.all.filter(
+      (write) => write.acknowledged && !write.excused && covers(before, write) && !covers(after, write),
+    )
+    const excused = lost.filter((write) => !others.some((reach) => covers(reach, write)))
+    for (const write of excused) write.excused = true
     return excused.length
   }
 }
 
-function has(reach: Reach, { space, dot }: Promised): boolean {
+function covers(reach: StoredVectors, { space, dot }: TrackedWrite): boolean {
   return (reach.get(space.id)?.get(dot.origin) ?? 0) >= dot.seq
 }

@@ -1,7 +1,7 @@
-/** Names the rare events of a run, so that they can be counted. */
+/** Returns labels for an event, so that the rare events of a run can be counted. */
 import type { MachineEvent } from '../../../src/node/machine/input-output.ts'
 
-export function marksOf(event: MachineEvent): string[] {
+export function eventLabels(event: MachineEvent): string[] {
   if (event.kind === 'session') return [`session: ${event.report.step}, ${event.report.outcome}`]
   if (event.kind === 'sync' && event.event.kind === 'fork') {
     return ['sync: fork', event.event.settled ? 'fork: settled' : 'fork: found']

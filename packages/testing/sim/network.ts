@@ -1,8 +1,8 @@
 /**
- * Simulated links between nodes, as the machine dials them. Each is an ordered stream in both directions. It can be
- * cut (which loses everything in flight), go silent, or be slow. In addition, messages on a live link may be lost,
- * duplicated, delayed, reordered or corrupted. No real stream does that, but a protocol that survives it depends less
- * on its transport.
+ * Simulated links between nodes, as dialled by the machine. Each link is an ordered stream in both directions. It can
+ * be severed (which loses everything in flight), become a black hole, or be slow. In addition, messages on a live link
+ * may be lost, duplicated, delayed, reordered or corrupted. No real stream does that, but a protocol that survives it
+ * depends less on its transport.
  */
 import { prng, type Prng } from '../../../src/base/prng.ts'
 import type { Input } from '../../../src/node/machine/input-output.ts'
@@ -11,17 +11,17 @@ import type { ActionOf } from './story.ts'
 
 type LinkId = Extract<Input, { readonly kind: 'opened' }>['link']
 
-export interface Party {
+export interface NetworkHost {
   readonly index: number
   readonly address: string
-  /** Counts its starts. 0 while it is down. */
+  /** The number of the current run, or 0 while the node is down. */
   readonly life: number
-  /** Its host has no power, so the other ends of its links are not told that it is gone. */
+  /** The host has no power, so the other ends of its links are not notified that it is gone. */
   readonly silent: boolean
   receive(input: Input): void
 }
 
-export interface NetworkStage {
+export interface NetworkContext {
   readonly now: number
   plan(at: number, run: () => void): void
   count(what: string): void
@@ -29,30 +29,30 @@ export interface NetworkStage {
   violate(rule: 'bounds' | 'contract', what: string): void
 }
 
-/** How much a machine may have unsent on a link by its contract, plus one frame. */
-const unsentBytes = 2 * 1024 * 1024
-/** Until dialling a silent host fails, and until missing acknowledgements are noticed. As in Linux, but shorter. */
-const noAnswerMs = 3_000
-const silenceMs = 15_000
-class End {
-  readonly party: Party
+/** The most that a machine may leave unsent on a link under its contract, plus one frame. */
+const maxUnsentBytes = 2 * 1024 * 1024
+/** Timeouts for dialling an unresponsive host and for missing acknowledgements. As in Linux, but shorter. */
+const dialTimeoutMs = 3_000
+const ackTimeoutMs = 15_000
+class LinkEnd {
+  readonly party: NetworkHost
   readonly life: number
   readonly link: LinkId
   /** Set once both ends exist. */
-  other: End
+  other: LinkEnd
   open = false
   closed = false
-  /** When everything that was sent will have left. */
+  /** When the send buffer will be empty. */
   leftAt = 0
   /** When the last message will arrive at the other end. */
   arrivesAt = 0
   drainPlanned = false
-  /** The link was cut: nothing arrives any more, though this end does not know yet. */
+  /** The link was severed: nothing arrives any more, although this end has not noticed yet. */
   cut = false
   /** Everything that this end sends is lost. */
   mute = false
 
-  constructor(party: Party, link: LinkId) {
+  constructor(party: NetworkHost, link: LinkId) {
     this.party = party
     this.life = party.life
     this.link = link
@@ -65,14 +65,14 @@ class End {
 }
 
 export class SimNetwork {
-  readonly #stage: NetworkStage
-  readonly #parties: readonly Party[]
+  readonly #context: NetworkContext
+  readonly #hosts: readonly NetworkHost[]
   readonly #latencyMs: readonly [number, number]
   readonly #seed: number
   readonly #chances = new Map<number, Prng>()
-  readonly #byAddress: ReadonlyMap<string, Party>
-  readonly #links: Map<LinkId, End>[]
-  readonly #weathers: { readonly action: ActionOf<'weather'>; readonly until: number }[] = []
+  readonly #byAddress: ReadonlyMap<string, NetworkHost>
+  readonly #links: Map<LinkId, LinkEnd>[]
+  readonly #messageFaults: { readonly action: ActionOf<'weather'>; readonly until: number }[] = []
   readonly #slow: { readonly action: ActionOf<'slow-link'>; readonly until: number }[] = []
   readonly #partitions: { readonly action: ActionOf<'partition'>; readonly since: number; readonly until: number }[] =
     []
@@ -80,39 +80,45 @@ export class SimNetwork {
   #incoming = 1
   sentBytes = 0
 
-  constructor(stage: NetworkStage, parties: readonly Party[], seed: number, latencyMs: readonly [number, number]) {
-    this.#stage = stage
-    this.#parties = parties
+  constructor(
+    context: NetworkContext,
+    hosts: readonly NetworkHost[],
+    seed: number,
+    latencyMs: readonly [number, number],
+  ) {
+    this.#context = context
+    this.#hosts = hosts
     this.#latencyMs = latencyMs
     this.#seed = seed
-    this.#byAddress = new Map(parties.map((party) => [party.address, party]))
-    this.#links = parties.map(() => new Map<LinkId, End>())
+    this.#byAddress = new Map(hosts.map((party) => [party.address, party]))
+    this.#links = hosts.map(() => new Map<LinkId, LinkEnd>())
   }
 
-  dial(from: Party, link: LinkId, address: string): void {
+  dial(from: NetworkHost, link: LinkId, address: string): void {
     const links = this.#linksOf(from)
-    if (links.has(link)) return this.#stage.violate('contract', `node ${from.index} dials link ${link} twice`)
-    const near = new End(from, link)
+    if (links.has(link)) return this.#context.violate('contract', `node ${from.index} dials link ${link} twice`)
+    const near = new LinkEnd(from, link)
     links.set(link, near)
     const to = this.#byAddress.get(address)
     const latency = to === undefined ? 1 : this.#latency(from, to)
     const fail = (afterMs: number): void => {
-      this.#stage.count('link: dialling failed')
-      this.#stage.plan(this.#stage.now + afterMs, () => this.#tellClosed(near))
+      this.#context.count('link: dialling failed')
+      this.#context.plan(this.#context.now + afterMs, () => this.#notifyClosed(near))
     }
     if (to === undefined || to === from) return fail(latency)
-    if (to.silent || this.#blocked(from.index, to.index) || this.#blocked(to.index, from.index)) return fail(noAnswerMs)
-    this.#stage.plan(this.#stage.now + latency, () => {
+    if (to.silent || this.#blocked(from.index, to.index) || this.#blocked(to.index, from.index))
+      return fail(dialTimeoutMs)
+    this.#context.plan(this.#context.now + latency, () => {
       if (near.closed || near.party.life !== near.life) return
       if (to.life === 0 || to.silent) return fail(latency)
-      const far = new End(to, (this.#incoming += 2))
+      const far = new LinkEnd(to, (this.#incoming += 2))
       this.#linksOf(to).set(far.link, far)
       near.other = far
       far.other = near
       far.open = true
-      const openAt = this.#stage.now + latency
+      const openAt = this.#context.now + latency
       far.arrivesAt = openAt
-      this.#stage.plan(openAt, () => {
+      this.#context.plan(openAt, () => {
         if (near.party.life !== near.life) return this.#closeOtherEnd(far)
         if (near.closed || far.closed) return
         near.open = true
@@ -122,38 +128,41 @@ export class SimNetwork {
     })
   }
 
-  /** When all messages that were sent by now will have arrived. Those that wait on a slow link stay slow after healing. */
+  /**
+   * When all messages sent so far will have arrived. Messages already queued on a slow link stay slow after healing.
+   */
   get quietAt(): number {
     const ends = this.#links.flatMap((links) => [...links.values()])
     return Math.max(0, ...ends.filter(({ alive, cut }) => alive && !cut).map(({ arrivesAt }) => arrivesAt))
   }
 
-  /** Sending on a closed link is not a fault, because the machine may not have heard of it yet. */
-  send(from: Party, link: LinkId, bytes: Uint8Array): void {
+  /** Sending on a closed link is not a violation, because the machine may not have been notified of the close yet. */
+  send(from: NetworkHost, link: LinkId, bytes: Uint8Array): void {
     const end = this.#linksOf(from).get(link)
     if (end === undefined || !end.alive) return
-    const stage = this.#stage
+    const context = this.#context
     const { other } = end
     const to = other.party
     this.sentBytes += bytes.length
     const chance = this.#chanceOf(from, to)
     const rate = this.#rate(from.index, to.index)
-    const leavesAt = Math.max(stage.now, end.leftAt) + (rate === Infinity ? 0 : Math.ceil((1000 * bytes.length) / rate))
+    const leavesAt =
+      Math.max(context.now, end.leftAt) + (rate === Infinity ? 0 : Math.ceil((1000 * bytes.length) / rate))
     end.leftAt = leavesAt
-    if (rate !== Infinity && ((leavesAt - stage.now) * rate) / 1000 > unsentBytes) {
-      stage.violate('bounds', `node ${from.index} keeps more than ${unsentBytes} bytes unsent on a slow link`)
+    if (rate !== Infinity && ((leavesAt - context.now) * rate) / 1000 > maxUnsentBytes) {
+      context.violate('bounds', `node ${from.index} keeps more than ${maxUnsentBytes} bytes unsent on a slow link`)
     }
-    this.#planDrained(end)
+    this.#scheduleDrained(end)
     if (end.mute || to.silent || this.#blocked(from.index, to.index)) {
-      stage.count('message: into the void')
-      return this.#planSilence(end)
+      context.count('message: into the void')
+      return this.#scheduleAckTimeout(end)
     }
-    const { loss, duplicate, reorder, garble, delayMs } = this.#weather(from.index, to.index)
-    if (loss > 0 && chance.below(1000) < loss) return stage.count('message: lost')
+    const { loss, duplicate, reorder, garble, delayMs } = this.#faultRates(from.index, to.index)
+    if (loss > 0 && chance.below(1000) < loss) return context.count('message: lost')
     let arrivesAt = leavesAt + this.#latency(from, to)
     if (delayMs > 0) arrivesAt += chance.below(delayMs + 1)
     if (reorder > 0 && chance.below(1000) < reorder) {
-      stage.count('message: reordered')
+      context.count('message: reordered')
       arrivesAt += chance.below(200)
     } else {
       arrivesAt = Math.max(arrivesAt, end.arrivesAt)
@@ -161,34 +170,37 @@ export class SimNetwork {
     }
     let received = bytes
     if (garble > 0 && chance.below(1000) < garble) {
-      stage.count('message: garbled')
-      received = garbled(bytes, chance)
+      context.count('message: garbled')
+      received = garbleMessage(bytes, chance)
     }
-    stage.plan(arrivesAt, () => this.#deliver(other, received))
+    context.plan(arrivesAt, () => this.#deliver(other, received))
     if (duplicate > 0 && chance.below(1000) < duplicate) {
-      stage.count('message: doubled')
-      stage.plan(arrivesAt + chance.below(500), () => this.#deliver(other, bytes))
+      context.count('message: doubled')
+      context.plan(arrivesAt + chance.below(500), () => this.#deliver(other, bytes))
     }
   }
 
-  /** Bytes that were sent but have not left yet, as in a socket's buffer. */
-  unsentBytes(from: Party, to: Party): number {
+  /** Returns the bytes that were sent but have not left yet, as in a socket's send buffer. */
+  unsentBytes(from: NetworkHost, to: NetworkHost): number {
     const rate = this.#rate(from.index, to.index)
     if (rate === Infinity) return 0
-    const waitsMs = this.#between(from.index, to.index).map(({ leftAt }) => Math.max(0, leftAt - this.#stage.now))
+    const waitsMs = this.#between(from.index, to.index).map(({ leftAt }) => Math.max(0, leftAt - this.#context.now))
     return waitsMs.reduce((sum, ms) => sum + (ms * rate) / 1000, 0)
   }
 
-  close(from: Party, link: LinkId): void {
+  close(from: NetworkHost, link: LinkId): void {
     const end = this.#linksOf(from).get(link)
     if (end === undefined) return
     if (end.other !== end) this.#closeOtherEnd(end.other)
-    this.#stage.plan(this.#stage.now, () => this.#tellClosed(end))
+    this.#context.plan(this.#context.now, () => this.#notifyClosed(end))
     end.open = false
   }
 
-  /** The process has ended. The operating system tells the other ends, unless the host has no power. */
-  processEnded(party: Party): void {
+  /**
+   * Closes the links of a process that has exited. The operating system notifies the other ends, unless the host has no
+   * power.
+   */
+  processEnded(party: NetworkHost): void {
     const links = this.#linksOf(party)
     for (const end of links.values()) {
       end.closed = true
@@ -198,7 +210,7 @@ export class SimNetwork {
   }
 
   weather(action: ActionOf<'weather'>): void {
-    this.#weathers.push({ action, until: action.at + action.forMs })
+    this.#messageFaults.push({ action, until: action.at + action.forMs })
   }
 
   slow(action: ActionOf<'slow-link'>): void {
@@ -211,13 +223,13 @@ export class SimNetwork {
     for (const links of this.#links) {
       for (const end of links.values()) {
         if (end.other === end || action.sides[end.party.index] === action.sides[end.other.party.index]) continue
-        this.#cut(end)
+        this.#sever(end)
       }
     }
   }
 
   resetLinks(a: number, b: number): void {
-    for (const end of this.#between(a, b)) this.#cut(end)
+    for (const end of this.#between(a, b)) this.#sever(end)
   }
 
   mute(from: number, to: number): void {
@@ -225,83 +237,88 @@ export class SimNetwork {
   }
 
   heal(): void {
-    this.#weathers.length = 0
+    this.#messageFaults.length = 0
     this.#slow.length = 0
     this.#partitions.length = 0
     for (const links of this.#links)
-      for (const end of links.values()) end.leftAt = Math.min(end.leftAt, this.#stage.now)
+      for (const end of links.values()) end.leftAt = Math.min(end.leftAt, this.#context.now)
   }
 
-  #linksOf(party: Party): Map<LinkId, End> {
-    return this.#links[party.index] as Map<LinkId, End>
+  #linksOf(party: NetworkHost): Map<LinkId, LinkEnd> {
+    return this.#links[party.index] as Map<LinkId, LinkEnd>
   }
 
-  #between(from: number, to: number): End[] {
-    return [...(this.#links[from] as Map<LinkId, End>).values()].filter((end) => end.other.party.index === to)
+  #between(from: number, to: number): LinkEnd[] {
+    return [...(this.#links[from] as Map<LinkId, LinkEnd>).values()].filter((end) => end.other.party.index === to)
   }
 
-  /** One random stream per direction, so that leaving out a fault does not change the others. */
-  #chanceOf(from: Party, to: Party): Prng {
-    const way = from.index * this.#parties.length + to.index
-    let chance = this.#chances.get(way)
+  /**
+   * Returns the random stream of one direction. Each has its own, so that removing one fault does not affect the
+   * others.
+   */
+  #chanceOf(from: NetworkHost, to: NetworkHost): Prng {
+    const direction = from.index * this.#hosts.length + to.index
+    let chance = this.#chances.get(direction)
     if (chance === undefined) {
-      this.#chances.set(way, (chance = prng(this.#seed ^ (0x5eed + 97 * from.index + to.index))))
+      this.#chances.set(direction, (chance = prng(this.#seed ^ (0x5eed + 97 * from.index + to.index))))
     }
     return chance
   }
 
-  #latency(from: Party, to: Party): number {
-    const [least, most] = this.#latencyMs
-    return least + this.#chanceOf(from, to).below(most - least + 1)
+  #latency(from: NetworkHost, to: NetworkHost): number {
+    const [min, max] = this.#latencyMs
+    return min + this.#chanceOf(from, to).below(max - min + 1)
   }
 
-  #deliver(end: End, bytes: Uint8Array): void {
+  #deliver(end: LinkEnd, bytes: Uint8Array): void {
     if (end.closed || end.cut || end.party.silent) return
-    if (!end.open) return this.#stage.plan(this.#stage.now + 1, () => this.#deliver(end, bytes))
+    if (!end.open) return this.#context.plan(this.#context.now + 1, () => this.#deliver(end, bytes))
     if (end.party.life !== end.life) return this.#closeOtherEnd(end.other)
-    this.#stage.log(() => `node ${end.other.party.index} -> ${end.party.index} (${end.link}): ${describePacket(bytes)}`)
+    this.#context.log(
+      () => `node ${end.other.party.index} -> ${end.party.index} (${end.link}): ${describePacket(bytes)}`,
+    )
     end.party.receive({ kind: 'message', link: end.link, bytes })
   }
 
-  #planDrained(end: End): void {
+  #scheduleDrained(end: LinkEnd): void {
     if (end.drainPlanned) return
     end.drainPlanned = true
-    this.#stage.plan(end.leftAt, () => {
+    this.#context.plan(end.leftAt, () => {
       end.drainPlanned = false
       if (!end.alive) return
-      if (end.leftAt > this.#stage.now) return this.#planDrained(end)
+      if (end.leftAt > this.#context.now) return this.#scheduleDrained(end)
       end.party.receive({ kind: 'drained', link: end.link })
     })
   }
 
-  /** Messages on this link are not acknowledged. After a while the operating system closes it. */
-  #planSilence(end: End): void {
-    this.#stage.plan(this.#stage.now + silenceMs, () => {
+  /** Schedules the timeout after which the operating system closes a link whose messages go unacknowledged. */
+  #scheduleAckTimeout(end: LinkEnd): void {
+    this.#context.plan(this.#context.now + ackTimeoutMs, () => {
       const { party, other } = end
       const stillDead = end.mute || other.closed || this.#blocked(party.index, other.party.index)
-      if (stillDead && end.alive) this.#cut(end)
+      if (stillDead && end.alive) this.#sever(end)
     })
   }
 
-  #cut(end: End): void {
-    this.#stage.count('link: cut')
+  #sever(end: LinkEnd): void {
+    this.#context.count('link: cut')
     const { other } = end
     other.cut = true
-    this.#tellClosed(end)
+    this.#notifyClosed(end)
     if (other !== end) this.#closeOtherEnd(other)
   }
 
-  /** The other end was closed. This end learns of it soon, or after a timeout if nothing gets through. */
-  #closeOtherEnd(end: End): void {
+  /** Notifies `end` that its peer has closed: after the latency, or after a timeout if nothing gets through. */
+  #closeOtherEnd(end: LinkEnd): void {
     const { party, other } = end
     if (end.closed) return
     const silent = this.#blocked(other.party.index, party.index) || other.mute
-    const atMs = this.#stage.now + (silent ? silenceMs : this.#latency(other.party, party))
+    const atMs = this.#context.now + (silent ? ackTimeoutMs : this.#latency(other.party, party))
     // Messages that were sent before the close arrive first.
-    this.#stage.plan(Math.max(atMs, other.arrivesAt), () => this.#tellClosed(end))
+    this.#context.plan(Math.max(atMs, other.arrivesAt), () => this.#notifyClosed(end))
   }
 
-  #tellClosed(end: End): void {
+  #notifyClosed(end: LinkEnd): void {
     if (end.closed || end.party.life !== end.life) return
     end.closed = true
     this.#linksOf(end.party).delete(end.link)
@@ -309,7 +326,7 @@ export class SimNetwork {
   }
 
   #blocked(from: number, to: number): boolean {
-    const { now } = this.#stage
+    const { now } = this.#context
     for (const { action, since, until } of this.#partitions) {
       if (now >= until) continue
       const { sides, oneWay, flapMs } = action
@@ -323,27 +340,29 @@ export class SimNetwork {
   #rate(from: number, to: number): number {
     let rate = Infinity
     for (const { action, until } of this.#slow) {
-      if (this.#stage.now < until && action.from === from && action.to === to) rate = action.bytesPerSecond
+      if (this.#context.now < until && action.from === from && action.to === to) rate = action.bytesPerSecond
     }
     return rate
   }
 
-  #weather(
+  #faultRates(
     from: number,
     to: number,
   ): Pick<ActionOf<'weather'>, 'loss' | 'duplicate' | 'reorder' | 'garble' | 'delayMs'> {
-    for (const { action, until } of this.#weathers) {
-      if (this.#stage.now >= until) continue
+    for (const { action, until } of this.#messageFaults) {
+      if (this.#context.now >= until) continue
       if ((action.from ?? from) === from && (action.to ?? to) === to) return action
     }
-    return fair
+    return noFaults
   }
 }
 
-const fair = { loss: 0, duplicate: 0, reorder: 0, garble: 0, delayMs: 0 } as const
+const noFaults = { loss: 0, duplicate: 0, reorder: 0, garble: 0, delayMs: 0 } as const
 
-/** Truncates a message or replaces it with noise. No single bits flip: real transports have checksums. */
-function garbled(bytes: Uint8Array, chance: Prng): Uint8Array {
+/**
+ * Truncates a message or replaces it with noise. Single bits are never flipped, because real transports have checksums.
+ */
+function garbleMessage(bytes: Uint8Array, chance: Prng): Uint8Array {
   if (bytes.length === 0 || chance.chance(0.5)) return bytes.slice(0, chance.below(bytes.length))
   return Uint8Array.from(bytes, () => chance.below(256))
 }

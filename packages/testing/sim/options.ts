@@ -1,11 +1,11 @@
 /** Swarm testing (Groce et al., 2012): every seed draws its own mix of sizes, types, limits and faults. */
-import type { Bounds } from '../../../src/anti-entropy/output.ts'
+import type { SyncLimits } from '../../../src/anti-entropy/output.ts'
 import { prng, type Prng } from '../../../src/base/prng.ts'
 import { types } from '../../../src/crdt/types/all-types.ts'
 import type { DiskDurability } from './disk.ts'
 import type { Action, Story } from './story.ts'
 
-/** Classes of faults that a seed may leave out completely. */
+/** Fault classes. A seed may omit any of them entirely. */
 export const faultClasses = [
   'crash',
   'network',
@@ -22,45 +22,48 @@ export type FaultClass = (typeof faultClasses)[number]
 export interface SimOptions {
   readonly seed: number
   readonly nodes: number
-  /** For each space, the nodes that hold it. */
+  /** For each space, the nodes that replicate it. */
   readonly holders: readonly (readonly number[])[]
   readonly types: readonly string[]
   readonly writes: number
-  /** How long faults continue. Then everything heals. */
+  /** Duration of the fault phase, after which all faults heal. */
   readonly faultsMs: number
   readonly faults: Readonly<Record<FaultClass, number>>
   readonly retention: { readonly keepMs: number; readonly keepBytes: number }
   readonly cacheBytes: number
   /** Overrides for the limits of anti-entropy. */
-  readonly bounds: Partial<Bounds>
+  readonly bounds: Partial<SyncLimits>
   /** By node. */
   readonly durability: readonly DiskDurability[]
-  /** By node: how far its clock is off, and by how many millionths it runs too fast or too slow. */
+  /** By node: the offset of its clock, and its drift in parts per million. */
   readonly skewMs: readonly number[]
   readonly driftPpm: readonly number[]
   readonly latencyMs: readonly [least: number, most: number]
   readonly syncMs: readonly [least: number, most: number]
-  /** Rows in a page of a scan. */
+  /** Rows per page of a scan. */
   readonly pageRows: number
   /** Keys per type. All writers share them. */
   readonly keysOfType: number
   /** All nodes are restarted when the faults end, including those that are up. */
   readonly restartAll: boolean
-  /** Nodes start without spaces. They open those that they hold when they write to them or hear of them. */
+  /** Nodes start without spaces, and open each one that they replicate when they first write to it or hear of it. */
   readonly opensLate: boolean
-  /** Some nodes switch to a later version of the protocol with additional frames when they restart. */
+  /** Some nodes restart with a newer protocol version that has additional frames. */
   readonly upgrades: boolean
-  /** Nodes that never return: they stay down, or receive but cannot send. The others must converge without them. */
+  /** Nodes that never recover: they stay down, or can receive but not send. The others must converge without them. */
   readonly lost: readonly { readonly node: number; readonly how: 'down' | 'dumb' }[]
-  /** How often nodes are killed while they write a snapshot to their rows, which would be rare otherwise. */
+  /** How many times a node is killed while applying a snapshot to its rows, which would otherwise be rare. */
   readonly ambushes: number
-  /** Spaces have rules, and agents resolve the conflicts that these find. */
+  /** Spaces have conflict rules, and agents resolve the conflicts that these detect. */
   readonly rules: boolean
-  /** Other rules: some block writes to an entry while its conflict is open, and some are for schemas, documents and custom functions. */
+  /**
+   * Use the extended rule set: some rules block writes to an entry while its conflict is open, and others cover
+   * schemas, documents and custom functions.
+   */
   readonly moreRules: boolean
   /** Nodes send notifications about open conflicts. */
   readonly tells: boolean
-  /** Nodes prepare their next batch while the disk writes one. */
+  /** Nodes prepare their next batch while the disk is writing the previous one. */
   readonly readies: boolean
   /** Agents publish their presence. */
   readonly presence: boolean
@@ -69,42 +72,42 @@ export interface SimOptions {
 const documents = types.filter((type) => type.isDocument === true).map(({ name }) => name)
 const cheapTypes = types.map(({ name }) => name).filter((name) => !documents.includes(name))
 
-/** Between -most and most, and usually small. */
-function signedMagnitude(chance: Prng, most: number): number {
-  const size = Math.floor(most ** (chance.uint32() / 0x1_0000_0000))
+/** Returns a value between `-max` and `max` with a log-uniform magnitude, so usually a small one. */
+function signedMagnitude(chance: Prng, max: number): number {
+  const size = Math.floor(max ** (chance.uint32() / 0x1_0000_0000))
   return chance.chance(0.5) ? size : -size
 }
 
-function between(chance: Prng, least: number, most: number): number {
-  return least + chance.below(most - least + 1)
+function between(chance: Prng, min: number, max: number): number {
+  return min + chance.below(max - min + 1)
 }
 
-function someOf<T>(chance: Prng, items: readonly T[], part: number): T[] {
-  const some = items.filter(() => chance.chance(part))
-  return some.length > 0 ? some : [chance.pick(items)]
+function nonEmptySubset<T>(chance: Prng, items: readonly T[], probability: number): T[] {
+  const subset = items.filter(() => chance.chance(probability))
+  return subset.length > 0 ? subset : [chance.pick(items)]
 }
 
-export function drawOptions(seed: number, damagedPart: number = 0): SimOptions {
+export function drawOptions(seed: number, corruptionRate: number = 0): SimOptions {
   const chance = prng(seed)
   const nodes = chance.chance(0.7) ? between(chance, 2, 4) : between(chance, 5, 9)
   const all = Array.from({ length: nodes }, (_, node) => node)
   const spaces = chance.chance(0.7) ? 1 : between(chance, 2, 3)
   const holders = Array.from({ length: spaces }, () => {
     if (nodes === 2 || chance.chance(0.8)) return all
-    const some = all.filter(() => chance.chance(0.7))
-    return some.length >= 2 ? some : all
+    const subset = all.filter(() => chance.chance(0.7))
+    return subset.length >= 2 ? subset : all
   })
-  const types: string[] = someOf(chance, cheapTypes, chance.pick([0.3, 0.7, 1]))
+  const types: string[] = nonEmptySubset(chance, cheapTypes, chance.pick([0.3, 0.7, 1]))
   if (chance.chance(0.03)) types.push(chance.pick(documents))
   const isCalm = chance.chance(0.35)
   const rate = chance.pick([0.5, 1, 1, 2])
-  const faultCount = (most: number): number =>
-    isCalm && chance.chance(0.6) ? 0 : Math.round(rate * chance.below(most + 1))
+  const faultCount = (max: number): number =>
+    isCalm && chance.chance(0.6) ? 0 : Math.round(rate * chance.below(max + 1))
   const isRough = chance.chance(0.15)
-  // Use separate random streams for later options, so that the stories of older seeds do not change.
+  // Options added later use separate random streams, so that the scenarios of existing seeds do not change.
   const twin = nodes > 2 && prng(seed).fork(20).chance(0.15)
   const rules = prng(seed).fork(21).chance(0.2)
-  // This stream keeps the stories of all seeds that once failed.
+  // This stream preserves the scenarios of all regression seeds.
   const more = prng(seed).fork(46)
   const moreRules = rules && more.chance(0.5)
   const drawn: SimOptions = {
@@ -122,17 +125,17 @@ export function drawOptions(seed: number, damagedPart: number = 0): SimOptions {
       freeze: chance.chance(0.4) ? faultCount(3) : 0,
       disk: chance.chance(0.4) ? faultCount(3) : 0,
       directory: chance.chance(0.3) ? faultCount(3) : 0,
-      damage: chance.chance(damagedPart) ? faultCount(2) : 0,
+      damage: chance.chance(corruptionRate) ? faultCount(2) : 0,
       twin: twin ? 1 : 0,
     },
-    retention: keepsLong(twin, {
+    retention: retentionFor(twin, {
       keepMs: chance.pick([0, 500, 3_000, 10_000, 60_000, 86_400_000]),
       keepBytes: chance.pick([500, 4_000, 20_000, 1_000_000, 64 << 20]),
     }),
     cacheBytes: chance.pick([2_000, 20_000, 1_000_000]),
     bounds: chance.chance(0.5) ? {} : drawBounds(chance),
     durability: all.map(() => (chance.chance(0.75) ? 'disk' : 'os')),
-    // Nodes refuse each other if their clocks differ by more than a minute.
+    // Nodes reject each other if their clocks differ by more than a minute.
     skewMs: all.map(() => signedMagnitude(chance, chance.chance(0.9) ? chance.pick([200, 20_000]) : 3_600_000)),
     driftPpm: all.map(() => (chance.chance(0.8) ? 0 : signedMagnitude(chance, 1000))),
     latencyMs: isRough ? [20, 400] : [1, chance.pick([1, 5, 60])],
@@ -148,39 +151,43 @@ export function drawOptions(seed: number, damagedPart: number = 0): SimOptions {
     moreRules,
     tells: prng(seed).fork(22).chance(0.5),
     readies: prng(seed).fork(23).chance(0.5),
-    // A separate stream, which keeps the stories of seeds that once failed.
+    // A separate stream, which preserves the scenarios of regression seeds.
     presence: prng(seed).fork(27).chance(0.15),
   }
-  // Make snapshots slow: always used, staged as rows, in many pieces, and folded in one entry at a time.
-  const slowly = { newcomerSiblings: 0, foldEntries: 1, cellBytes: 100 }
-  return drawn.ambushes === 0 ? drawn : { ...drawn, bounds: { ...drawn.bounds, ...slowly } }
+  // Make snapshot transfers slow: always used, staged as rows, split into many chunks, and applied one entry at a time.
+  const slowSnapshots = { newcomerSiblings: 0, foldEntries: 1, cellBytes: 100 }
+  return drawn.ambushes === 0 ? drawn : { ...drawn, bounds: { ...drawn.bounds, ...slowSnapshots } }
 }
 
 function drawLost(chance: Prng, nodes: number, holders: readonly (readonly number[])[]): SimOptions['lost'] {
   if (nodes < 3 || !chance.chance(0.12)) return []
   const lost: { node: number; how: 'down' | 'dumb' }[] = []
-  for (let left = 1 + chance.below(nodes - 2); left > 0; left--) {
+  for (let remaining = 1 + chance.below(nodes - 2); remaining > 0; remaining--) {
     const node = chance.below(nodes)
-    const gone = new Set([node, ...lost.map((one) => one.node)])
-    const isEnough = holders.every((held) => held.filter((one) => !gone.has(one)).length >= 2)
+    const gone = new Set([node, ...lost.map((lostNode) => lostNode.node)])
+    const isEnough = holders.every((replicas) => replicas.filter((replica) => !gone.has(replica)).length >= 2)
     if (isEnough && gone.size > lost.length) lost.push({ node, how: chance.pick(['down', 'dumb'] as const) })
   }
   return lost
 }
 
 /**
- * If no log has a fork's beginning any more, the fork shows only where cells differ: docs/internals/decisions/sync.md, Open.
+ * Forces long retention when a node is cloned. Once every log has pruned the start of a fork, the fork is detectable
+ * only where cells differ. See docs/internals/decisions/sync.md, Open.
  */
-function keepsLong(isCloned: boolean, retention: SimOptions['retention']): SimOptions['retention'] {
+function retentionFor(isCloned: boolean, retention: SimOptions['retention']): SimOptions['retention'] {
   return isCloned ? { keepMs: 86_400_000, keepBytes: 64 << 20 } : retention
 }
 
-/** Tiny limits, so that windows fill up, snapshots are staged and folded, and sessions wait for each other. */
-function drawBounds(chance: Prng): Partial<Bounds> {
-  const maybe = <T>(name: keyof Bounds, ...values: T[]): Record<string, T> =>
+/**
+ * Draws tiny limits, so that windows fill up, snapshots are staged and applied in steps, and sessions wait for each
+ * other.
+ */
+function drawBounds(chance: Prng): Partial<SyncLimits> {
+  const maybe = <T>(name: keyof SyncLimits, ...values: T[]): Record<string, T> =>
     chance.chance(0.5) ? { [name]: chance.pick(values) } : {}
-  /** The draw for a limit that is gone. It keeps the stories of seeds that once failed. */
-  const former = (values: number): Partial<Bounds> => {
+  /** Consumes the random draws of a limit that no longer exists, which preserves the scenarios of regression seeds. */
+  const skipRemovedLimit = (values: number): Partial<SyncLimits> => {
     if (chance.chance(0.5)) chance.below(values)
     return {}
   }
@@ -189,17 +196,20 @@ function drawBounds(chance: Prng): Partial<Bounds> {
     ...maybe('windowBytes', 1_000, 8_000),
     ...maybe('chunkBytes', 100, 1_000),
     ...maybe('newcomerSiblings', 0, 5, 50),
-    ...former(3),
-    ...former(2),
+    ...skipRemovedLimit(3),
+    ...skipRemovedLimit(2),
     ...maybe('foldEntries', 1, 3),
     ...maybe('offers', 1, 2),
     ...maybe('storedMs', 500),
   }
 }
 
-/** The story of a seed. `damagedPart`: the share of seeds with damaged rows, which may lose data with its last copy. */
-export function storyOf(seed: number, damagedPart: number = 0): Story {
-  const options = drawOptions(seed, damagedPart)
+/**
+ * Expands a seed into its scenario. `corruptionRate` is the fraction of seeds with corrupt rows, which may lose the
+ * last copy of some data.
+ */
+export function storyOf(seed: number, corruptionRate: number = 0): Story {
+  const options = drawOptions(seed, corruptionRate)
   return { options, actions: actionsOf(options, prng(seed).fork(1)) }
 }
 
@@ -207,9 +217,9 @@ function actionsOf(options: SimOptions, chance: Prng): Action[] {
   const { holders, faultsMs, faults } = options
   const actions: Action[] = []
   const writes = chance.fork(1)
-  /** Bursts of writes with pauses between them, for both busy and idle periods. */
+  /** Writes come in bursts with pauses between them, to cover both busy and idle periods. */
   let at = 0
-  for (let left = options.writes; left > 0; left--) {
+  for (let remaining = options.writes; remaining > 0; remaining--) {
     if (writes.chance(0.15)) at = writes.below(faultsMs)
     at += writes.below(writes.chance(0.7) ? 20 : 400)
     const space = writes.below(holders.length)
@@ -222,7 +232,7 @@ function actionsOf(options: SimOptions, chance: Prng): Action[] {
   }
   for (const [index, name] of faultClasses.entries()) {
     const own = chance.fork(10 + index)
-    for (let left = faults[name]; left > 0; left--) actions.push(...faultOf[name](own, options))
+    for (let remaining = faults[name]; remaining > 0; remaining--) actions.push(...faultGenerators[name](own, options))
   }
   if (options.presence) actions.push(...presenceActions(options, prng(options.seed).fork(28)))
   return actions.sort((a, b) => a.at - b.at)
@@ -232,9 +242,9 @@ function presenceActions({ holders, faultsMs, faults }: SimOptions, chance: Prng
   return Array.from({ length: 5 + chance.below(40) }, () => {
     const space = chance.below(holders.length)
     const node = chance.pick(holders[space] as readonly number[])
-    // Twins may publish different values of one agent under one version, until their time to live ends.
-    const longest = faults.twin > 0 ? 30_000 : 900_000
-    const ttlMs = chance.chance(0.2) ? 0 : 1 + chance.below(chance.chance(0.5) ? 5_000 : longest)
+    // Twins may publish different values for one agent under the same version, until the TTL expires.
+    const maxTtlMs = faults.twin > 0 ? 30_000 : 900_000
+    const ttlMs = chance.chance(0.2) ? 0 : 1 + chance.below(chance.chance(0.5) ? 5_000 : maxTtlMs)
     const agent = chance.pick(['ann', 'bob', 'cyd'])
     return { kind: 'show', at: chance.below(faultsMs), chance: chance.uint32(), node, space, agent, ttlMs }
   })
@@ -249,8 +259,8 @@ function atNode(chance: Prng, { nodes, faultsMs }: SimOptions): { at: number; ch
   return { at: chance.below(faultsMs), chance: chance.uint32(), node: chance.below(nodes) }
 }
 
-/** Faults of each class. Each call returns one or a few actions. */
-const faultOf: Readonly<Record<FaultClass, (chance: Prng, options: SimOptions) => Action[]>> = {
+/** A generator for each fault class. Each call returns one or a few actions. */
+const faultGenerators: Readonly<Record<FaultClass, (chance: Prng, options: SimOptions) => Action[]>> = {
   crash: (chance, options) => {
     const how = chance.pick(['kill', 'kill', 'power', 'power', 'stop'] as const)
     const forMs = chance.chance(0.6) ? between(chance, 1, 2_000) : between(chance, 2_000, options.faultsMs)
@@ -268,9 +278,9 @@ const faultOf: Readonly<Record<FaultClass, (chance: Prng, options: SimOptions) =
       return [{ kind: 'slow-link', ...base, forMs, ...pair(chance, nodes), bytesPerSecond }]
     }
     const shape = chance.below(3)
-    const lonely = chance.below(nodes)
+    const isolated = chance.below(nodes)
     const sides = Array.from({ length: nodes }, (_, node) => {
-      if (shape === 0) return node === lonely ? 1 : 0
+      if (shape === 0) return node === isolated ? 1 : 0
       if (shape === 1) return chance.below(2)
       return node % 3
     })
@@ -288,7 +298,7 @@ const faultOf: Readonly<Record<FaultClass, (chance: Prng, options: SimOptions) =
   },
   weather: (chance, { nodes, faultsMs }) => {
     const scope = chance.chance(0.5) ? { from: undefined, to: undefined } : pair(chance, nodes)
-    const rate = (most: number): number => (chance.chance(0.5) ? 0 : 1 + chance.below(most))
+    const rate = (max: number): number => (chance.chance(0.5) ? 0 : 1 + chance.below(max))
     return [
       {
         kind: 'weather',
@@ -305,8 +315,8 @@ const faultOf: Readonly<Record<FaultClass, (chance: Prng, options: SimOptions) =
     ]
   },
   clock: (chance, options) => {
-    const most = chance.pick([1_000, 10_000, 60_000, 3_600_000, 315_360_000_000])
-    const byMs = signedMagnitude(chance, most)
+    const maxMs = chance.pick([1_000, 10_000, 60_000, 3_600_000, 315_360_000_000])
+    const byMs = signedMagnitude(chance, maxMs)
     return [{ kind: 'clock', ...atNode(chance, options), byMs }]
   },
   freeze: (chance, options) => [

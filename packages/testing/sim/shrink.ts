@@ -1,7 +1,7 @@
 /**
- * Shrinks the story of a failure. It leaves out actions, nodes and other circumstances as long as the same rule is
- * still broken (delta debugging; Zeller and Hildebrandt, 2002). Its limits count runs and events instead of time, so
- * it gives the same result on every machine.
+ * Shrinks a failing scenario by removing actions, nodes and other options as long as the same invariant is still
+ * violated (delta debugging; Zeller and Hildebrandt, 2002). Its limits count runs and events rather than time, so the
+ * result is the same on every machine.
  */
 import type { SimOptions } from './options.ts'
 import type { Violation } from './checker.ts'
@@ -13,7 +13,7 @@ export interface Shrunk {
   readonly runs: number
 }
 
-/** Enough for a story with some hundred actions: a minute or two of work. */
+/** Enough for a scenario of a few hundred actions: a minute or two of work. */
 const maxRuns = 600
 const maxEvents = 20_000_000
 
@@ -25,13 +25,14 @@ export function shrink(story: Story, rule: string, settings: RunSettings = {}): 
   const fails = (candidate: Story): boolean => {
     if (runs >= maxRuns || events >= maxEvents) return false
     runs++
-    const outcome = attempt(candidate, settings)
+    const outcome = tryRun(candidate, settings)
     events += outcome?.events ?? 0
-    const isSame = outcome?.violations.some((one) => one.rule === rule && kindOf(one) === kind) === true
+    const isSame =
+      outcome?.violations.some((violation) => violation.rule === rule && kindOf(violation) === kind) === true
     if (isSame) best = candidate
     return isSame
   }
-  const first = attempt(story, settings)?.violations.find((violation) => violation.rule === rule)
+  const first = tryRun(story, settings)?.violations.find((violation) => violation.rule === rule)
   if (first === undefined) return { story, runs: 1 }
   kind = kindOf(first)
   // Actions after the violation did not cause it.
@@ -52,7 +53,10 @@ export function shrink(story: Story, rule: string, settings: RunSettings = {}): 
   return { story: best, runs }
 }
 
-/** Replicas can fail to converge in several ways. Shrinking must not slip from one to another. */
+/**
+ * Classifies a violation. Replicas can fail to converge in several ways, and shrinking must not slip from one to
+ * another.
+ */
 function kindOf({ rule, what }: Violation): string {
   if (rule !== 'converges') return rule
   return (
@@ -62,8 +66,8 @@ function kindOf({ rule, what }: Violation): string {
   )
 }
 
-/** A candidate that cannot run does not count as a failure. */
-function attempt(story: Story, settings: RunSettings): Outcome | undefined {
+/** Runs a candidate. One that throws does not count as a failure. */
+function tryRun(story: Story, settings: RunSettings): Outcome | undefined {
   try {
     return runStory(story, settings)
   } catch {
@@ -71,7 +75,7 @@ function attempt(story: Story, settings: RunSettings): Outcome | undefined {
   }
 }
 
-/** Removes ranges of actions: half of them first, then ever fewer. */
+/** Tries removing ranges of actions, starting with half of them and halving the size in each round. */
 function removeActions(best: () => Story, fails: (candidate: Story) => boolean): void {
   for (let size = Math.ceil(best().actions.length / 2); size >= 1; size = size === 1 ? 0 : Math.ceil(size / 2)) {
     for (let at = 0; at < best().actions.length;) {
@@ -81,30 +85,34 @@ function removeActions(best: () => Story, fails: (candidate: Story) => boolean):
   }
 }
 
-/** The story without one node. Undefined if a space would have fewer than two holders. */
+/** Returns the scenario without one node, or undefined if a space would be left with fewer than two replicas. */
 function withoutNode({ options, actions }: Story, removed: number): Story | undefined {
   const renumbered = (node: number): number => (node > removed ? node - 1 : node)
-  const stay = <T>(list: readonly T[]): T[] => list.filter((_, node) => node !== removed)
+  const omitRemoved = <T>(list: readonly T[]): T[] => list.filter((_, node) => node !== removed)
   const holders = options.holders.map((nodes) => nodes.filter((node) => node !== removed).map(renumbered))
   if (holders.some((nodes) => nodes.length < 2)) return undefined
-  const left = actions.flatMap((action): Action[] => {
-    const named = Object.entries(action).flatMap(([name, node]) =>
+  const remaining = actions.flatMap((action): Action[] => {
+    const nodeFields = Object.entries(action).flatMap(([name, node]) =>
       ['node', 'from', 'to'].includes(name) && typeof node === 'number' ? [[name, node] as const] : [],
     )
-    if (named.some(([, node]) => node === removed)) return []
-    const others = Object.fromEntries(named.map(([name, node]) => [name, renumbered(node)]))
-    return [{ ...action, ...others, ...(action.kind === 'partition' && { sides: stay(action.sides) }) } as Action]
+    if (nodeFields.some(([, node]) => node === removed)) return []
+    const others = Object.fromEntries(nodeFields.map(([name, node]) => [name, renumbered(node)]))
+    return [
+      { ...action, ...others, ...(action.kind === 'partition' && { sides: omitRemoved(action.sides) }) } as Action,
+    ]
   })
   const fewer: SimOptions = {
     ...options,
     nodes: options.nodes - 1,
     holders,
-    durability: stay(options.durability),
-    skewMs: stay(options.skewMs),
-    driftPpm: stay(options.driftPpm),
-    lost: options.lost.filter(({ node }) => node !== removed).map((one) => ({ ...one, node: renumbered(one.node) })),
+    durability: omitRemoved(options.durability),
+    skewMs: omitRemoved(options.skewMs),
+    driftPpm: omitRemoved(options.driftPpm),
+    lost: options.lost
+      .filter(({ node }) => node !== removed)
+      .map((lostNode) => ({ ...lostNode, node: renumbered(lostNode.node) })),
   }
-  return { options: fewer, actions: left }
+  return { options: fewer, actions: remaining }
 }
 
 const simplifications: readonly ((options: SimOptions) => Partial<SimOptions>)[] = [

@@ -1,13 +1,13 @@
 /**
- * The story of a run: a list of everything that happens to the nodes. A seed expands into a story (options.ts), and
- * shrinking leaves out parts of it. Each action carries its own random number, so that it does the same if others are
- * removed.
+ * The scenario of a run: a list of everything that happens to the nodes. A seed expands into a scenario (options.ts),
+ * and shrinking removes parts of it. Each action carries its own random seed, so that it behaves the same when others
+ * are removed.
  */
 import type { SimOptions } from './options.ts'
 
 export interface Story {
   readonly options: SimOptions
-  /** In order of time. */
+  /** In chronological order. */
   readonly actions: readonly Action[]
 }
 
@@ -18,15 +18,15 @@ interface Timed {
   readonly chance: number
 }
 
-interface OfNode {
+interface NodeTarget {
   readonly node: number
 }
 
-interface Lasting {
+interface Duration {
   readonly forMs: number
 }
 
-/** Nodes, of which the first one does something to the second, or sends to it. */
+/** An ordered pair of nodes: the first acts on the second, or sends to it. */
 interface Pair {
   readonly from: number
   readonly to: number
@@ -34,51 +34,54 @@ interface Pair {
 
 interface Actions {
   /** Writes of one agent in one transaction. */
-  write: OfNode & { readonly space: number; readonly operations: number }
+  write: NodeTarget & { readonly space: number; readonly operations: number }
   /** An agent publishes its presence for a while, or withdraws it if `ttlMs` is 0. */
-  show: OfNode & { readonly space: number; readonly agent: string; readonly ttlMs: number }
-  /** The process is killed, the host loses power, or the node stops properly. It starts again later. */
-  crash: OfNode & Lasting & { readonly how: 'kill' | 'power' | 'stop' }
-  /** The process does not run for a while, and its inputs wait. */
-  freeze: OfNode & Lasting
+  show: NodeTarget & { readonly space: number; readonly agent: string; readonly ttlMs: number }
+  /** The process is killed, the host loses power, or the node stops gracefully. It restarts later. */
+  crash: NodeTarget & Duration & { readonly how: 'kill' | 'power' | 'stop' }
+  /** The process is paused, and its inputs are queued. */
+  freeze: NodeTarget & Duration
   /** The wall clock jumps. */
-  clock: OfNode & { readonly byMs: number }
+  clock: NodeTarget & { readonly byMs: number }
   /** Splits the network. Links between the sides are reset, or silently lose everything that is sent over them. */
-  partition: Lasting & {
+  partition: Duration & {
     /** The side of each node. */
     readonly sides: readonly number[]
     readonly how: 'reset' | 'hole'
     /** Only blocks messages from side 0 to the others. */
     readonly oneWay: boolean
-    /** How often the partition comes and goes. 0 means that it is steady. */
+    /** Interval at which the partition flaps, or 0 if it is constant. */
     readonly flapMs: number
   }
-  /** Disturbs messages between two nodes, or between all if none are named. Rates are per mille. */
-  weather: Lasting &
+  /** Injects message faults between two nodes, or between all nodes if none are named. Rates are per mille. */
+  weather: Duration &
     Readonly<Record<keyof Pair, number | undefined>> &
     Readonly<Record<'loss' | 'duplicate' | 'reorder' | 'garble' | 'delayMs', number>>
-  'slow-link': Pair & Lasting & { readonly bytesPerSecond: number }
+  'slow-link': Pair & Duration & { readonly bytesPerSecond: number }
   /** Closes every link between the two nodes. */
   'reset-links': Pair
-  /** Makes one direction of the links silent for good. */
+  /** Permanently drops all messages in one direction of the current links. */
   'half-open': Pair
-  'disk-full': OfNode & Lasting
-  'disk-slow': OfNode & Lasting
-  /** The directory is copied. */
-  backup: OfNode
+  'disk-full': NodeTarget & Duration
+  'disk-slow': NodeTarget & Duration
+  /** The directory is backed up. */
+  backup: NodeTarget
   /** The process is killed, and an earlier backup replaces the directory. */
-  restore: OfNode
+  restore: NodeTarget
   /** The directory is lost. */
-  wipe: OfNode
+  wipe: NodeTarget
   /** A row is lost silently. */
-  vanish: OfNode
+  vanish: NodeTarget
   /** A row can no longer be read. */
-  unreadable: OfNode
+  unreadable: NodeTarget
   /** A node deletes a space. Its name can be used again as a new generation. */
-  'delete-space': OfNode & { readonly space: number }
+  'delete-space': NodeTarget & { readonly space: number }
   /** A copy of one node's directory replaces that of another. */
   clone: Pair
-  /** The memory of one node, in the state of its disk, also runs in place of another node, with the same incarnation. */
+  /**
+   * A node is cloned with its memory, at the state of its disk, and the clone replaces another node under the same
+   * `incarnation`.
+   */
   twin: Pair
 }
 
@@ -87,8 +90,8 @@ export type ActionOf<Kind extends keyof Actions> = {
 }[Kind]
 export type Action = ActionOf<keyof Actions>
 
-/** Such as `crash node 1, how power, forMs 300`. */
-export function describe({ kind, at: _at, chance: _chance, ...circumstances }: Action): string {
-  const known = Object.entries(circumstances).filter(([, value]) => value !== undefined)
-  return `${kind} ${known.map(([name, value]) => `${name} ${String(value)}`).join(', ')}`
+/** Describes an action, for example `crash node 1, how power, forMs 300`. */
+export function describe({ kind, at: _at, chance: _chance, ...parameters }: Action): string {
+  const fields = Object.entries(parameters).filter(([, value]) => value !== undefined)
+  return `${kind} ${fields.map(([name, value]) => `${name} ${String(value)}`).join(', ')}`
 }

@@ -1,7 +1,7 @@
 /**
- * Random writes of the agents: operations of every type on shared keys, in transactions, with deletions and expiries.
- * Each write is recorded with the durability at which it is acknowledged. Refusals are normal, such as a claim that
- * another agent holds, or missing budget rights.
+ * The default workload: random operations of every type on shared keys, in transactions, with deletions and expiries.
+ * Each write is recorded with the durability at which it is acknowledged. Rejections are normal, for example for a
+ * claim that another agent holds or for missing escrow rights.
  */
 import { SkeinError } from '../../../src/base/errors.ts'
 import { prng, type Prng } from '../../../src/base/prng.ts'
@@ -19,7 +19,7 @@ import type { CustomFunctions } from '../../../src/conflicts/rules/custom.ts'
 import { caseIdOf } from '../../../src/conflicts/keys.ts'
 import type { Committed } from '../../../src/replica/replica.ts'
 import { entryKeyOf, spaceRange, table } from '../../../src/replica/row-keys.ts'
-import type { Host, Life } from './host.ts'
+import type { Host, NodeRun } from './host.ts'
 import type { SimOptions } from './options.ts'
 import type { Program } from './program.ts'
 import type { ActionOf } from './story.ts'
@@ -28,30 +28,30 @@ import type { ActionOf } from './story.ts'
 interface IssuedFence {
   readonly key: string
   readonly fence: number
-  /** The fence must be above this: the previous holder's, if that was somebody else. */
+  /** The fence must exceed this value: the previous holder's fence, if that was another agent. */
   readonly above: number
 }
 
 export interface IssuedWrite {
   readonly host: Host
-  readonly life: Life
+  readonly life: NodeRun
   readonly space: Space
   /** Undefined if nothing changed. */
   readonly dot: Dot | undefined
   readonly batch: number
   readonly fences: readonly IssuedFence[]
   readonly summary: string
-  /** The origin's chain after this write. */
+  /** The origin's chain hash after this write. */
   readonly chain: Chain
   /** In virtual time. */
   readonly at: number
 }
 
-type Attempt = IssuedWrite | { readonly refused: string; readonly key: unknown }
+type WriteOutcome = IssuedWrite | { readonly refused: string; readonly key: unknown }
 
 export const agents: readonly string[] = ['ann', 'bob', 'cyd']
-/** Refusals that a correct caller may get. Any other error is a finding. */
-const expectedRefusals: ReadonlySet<string> = new Set([
+/** Rejections that a correct caller may receive. Any other error is a finding. */
+const expectedRejections: ReadonlySet<string> = new Set([
   'space_deleted',
   'type_mismatch',
   'invalid_argument',
@@ -70,19 +70,19 @@ const expectedRefusals: ReadonlySet<string> = new Set([
   'schema_violation',
 ])
 
-/** Makes the write of an action. Undefined if the node is down or its disk is damaged. */
+/** Performs the write of an action. Returns undefined if the node is down or its disk is corrupt. */
 export function makeWrite(
   action: ActionOf<'write'>,
   host: Host,
   name: string,
   options: SimOptions,
   program?: Program,
-): Attempt | undefined {
+): WriteOutcome | undefined {
   const chance = prng(action.chance)
   const agent = chance.pick(agents)
   const summary: string[] = []
   const fences: IssuedFence[] = []
-  let short: string | undefined
+  let exhaustedBudget: string | undefined
   try {
     return host.transact((life) => {
       const { replica } = life.machine
@@ -98,25 +98,25 @@ export function makeWrite(
           : conflicts && program.decide?.(conflicts, space, writer)
       const write = (change: ChangeSet): void => {
         if (program !== undefined) {
-          program.write(change, space, writer, (key) => (short = key))
+          program.write(change, space, writer, (key) => (exhaustedBudget = key))
           for (const { entry } of change.touched()) summary.push(entry.key)
         } else {
-          for (let left = action.operations; left > 0; left--) {
+          for (let remaining = action.operations; remaining > 0; remaining--) {
             operate(change, space, chance, options, agent, summary, fences)
           }
         }
         if (options.moreRules) conflicts?.admit(space, change)
       }
       const { dot, batch } = decided ?? replica.transact(space, { nowMs: host.nowMs, agent, reason }, write)
-      const given = dot === undefined ? [] : fences
+      const issuedFences = dot === undefined ? [] : fences
       const chain = space.history.chainOf(replica.origin).slice()
-      return { host, life, space, dot, batch, fences: given, summary: summary.join('; '), chain, at: host.at }
+      return { host, life, space, dot, batch, fences: issuedFences, summary: summary.join('; '), chain, at: host.at }
     })
   } catch (error) {
-    // The default workload also tries invalid arguments. In a user's own program they must be reported.
-    const isMistake = program !== undefined && error instanceof SkeinError && error.code === 'invalid_argument'
-    if (error instanceof SkeinError && expectedRefusals.has(error.code) && !isMistake)
-      return { refused: error.code, key: short ?? summary.at(-1)?.split(' ')[0] }
+    // The default workload deliberately tries invalid arguments. In a user's program they must be reported.
+    const isProgramError = program !== undefined && error instanceof SkeinError && error.code === 'invalid_argument'
+    if (error instanceof SkeinError && expectedRejections.has(error.code) && !isProgramError)
+      return { refused: error.code, key: exhaustedBudget ?? summary.at(-1)?.split(' ')[0] }
     throw error
   }
 }
@@ -132,16 +132,16 @@ const moreRules = declareRules([
   { rule: 'custom', function: 'one x', functionVersion: 1 },
 ])
 
-/** A custom rule by which two concurrent writes of 'x' conflict. A real node runs such functions in a worker. */
-export const ownFunctions: CustomFunctions = {
+/** A custom rule under which two concurrent writes of 'x' conflict. A real node runs such functions in a worker. */
+export const workloadFunctions: CustomFunctions = {
   has: (name, version) => name === 'one x' && version === 1,
-  run: (_, __, meetings) =>
-    meetings.map(({ changes }) => changes.every(({ writes }) => writes.some(({ value }) => value === 'x'))),
+  run: (_, __, candidates) =>
+    candidates.map(({ changes }) => changes.every(({ writes }) => writes.some(({ value }) => value === 'x'))),
 }
 
-/** Declares the rules if there are none, and sometimes resolves a conflict that this node knows. */
+/** Declares the rules if there are none, and sometimes resolves a conflict known to this node. */
 function decide(
-  { machine: { conflicts } }: Life,
+  { machine: { conflicts } }: NodeRun,
   space: Space,
   host: Host,
   chance: Prng,
@@ -160,11 +160,11 @@ function decide(
   }
   const open = [...ids].flatMap((id) => conflicts.cases(space).read(id) ?? []).filter(({ state }) => state === 'open')
   if (open.length === 0) return undefined
-  const known = chance.pick(open)
-  const { id, revision, branches } = known
+  const conflict = chance.pick(open)
+  const { id, revision, branches } = conflict
   const drawn = chance.pick(['pick', 'pick', 'write', 'keep-both', 'dismiss'] as const)
-  const isWritable = takesValue(known) && conflicts.cases(space).endedBecause(known) === undefined
-  const kind = (drawn === 'pick' && !takesPick(known)) || (drawn === 'write' && !isWritable) ? 'keep-both' : drawn
+  const isWritable = takesValue(conflict) && conflicts.cases(space).endedBecause(conflict) === undefined
+  const kind = (drawn === 'pick' && !takesPick(conflict)) || (drawn === 'write' && !isWritable) ? 'keep-both' : drawn
   const choice = {
     kind,
     ...(kind === 'pick' && { branch: chance.pick(branches) }),
@@ -183,30 +183,30 @@ function operate(
   summary: string[],
   fences: IssuedFence[],
 ): void {
-  const named = chance.pick(options.types)
-  const type = typeNamed(named) as CrdtType
+  const typeName = chance.pick(options.types)
+  const type = typeNamed(typeName) as CrdtType
   // Sometimes use a key that entries of another type have.
-  const home = chance.chance(0.02) ? types[chance.below(types.length)]?.name : named
-  const key = `${home}/${chance.below(options.keysOfType)}`
+  const keyPrefix = chance.chance(0.02) ? types[chance.below(types.length)]?.name : typeName
+  const key = `${keyPrefix}/${chance.below(options.keysOfType)}`
   const entry = space.entry(key)
   if (chance.chance(0.06)) {
     summary.push(`delete ${key}`)
     change.delete(entry, typeOf)
     return
   }
-  const generator = workload[named]
-  if (generator === undefined) throw new RangeError(`no workload for ${named}`)
+  const generator = workload[typeName]
+  if (generator === undefined) throw new RangeError(`no workload for ${typeName}`)
   const value = type.read(change.cells(entry, type)).value
   const [operation, args] = generator(chance, value)
   const ttlMs = type.expiring === true && chance.chance(0.05) ? 1 + chance.below(5_000) : 0
   const run = type.operations[operation]
-  if (run === undefined) throw new RangeError(`${named} has no operation ${operation}`)
+  if (run === undefined) throw new RangeError(`${typeName} has no operation ${operation}`)
   summary.push(`${key} ${operation} ${JSON.stringify(args).slice(0, 80)}${ttlMs > 0 ? ` for ${ttlMs} ms` : ''}`)
-  const answer = change.run(entry, type, run, args, ttlMs)
-  if (named === 'claim' && operation === 'acquire') {
+  const result = change.run(entry, type, run, args, ttlMs)
+  if (typeName === 'claim' && operation === 'acquire') {
     const before = value as ClaimState
     const owner = typeof args['owner'] === 'string' ? args['owner'] : agent
     const above = before.holder === owner ? before.fence - 1 : before.fence
-    fences.push({ key, fence: (answer as { readonly fence: number }).fence, above })
+    fences.push({ key, fence: (result as { readonly fence: number }).fence, above })
   }
 }

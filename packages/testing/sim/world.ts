@@ -1,14 +1,14 @@
 /**
- * Runs a fleet of whole nodes in virtual time, in one process, from one story. Events run in order of time, and
- * checkers watch them. A run has phases:
+ * Deterministic simulation of a fleet of complete nodes, in virtual time and in one process, driven by one scenario.
+ * Events run in time order, and checkers observe them. A run has five phases:
  *
- *   1. faults        the story: writes and faults
- *   2. healing       faults end, clocks are set right, and nodes that are down start
- *   3. convergence   all replicas must become equal, and be proven equal, within the stated time
- *   4. checks
- *   5. restart       all nodes restart from their disks, and 3 and 4 are repeated
+ * 1. Faults: the scenario's writes and faults.
+ * 2. Healing: faults end, clocks are corrected, and stopped nodes start.
+ * 3. Convergence: all replicas must become provably equal within the stated time.
+ * 4. Checks.
+ * 5. Restart: all nodes restart from their disks, and phases 3 and 4 are repeated.
  *
- * Nothing here reads a clock or a random source, so a story always runs the same way. Its trace hash shows that.
+ * Nothing here reads a real clock or random source, so a scenario always runs the same way, as its trace hash verifies.
  */
 import { assert } from '../../../src/base/assert.ts'
 import { toHex } from '../../../src/base/bytes.ts'
@@ -21,37 +21,37 @@ import { Machine } from '../../../src/node/machine/machine.ts'
 import type { MachineConfig, MachineEvent } from '../../../src/node/machine/input-output.ts'
 import type { ContentChange } from '../../../src/replica/replica.ts'
 import type { Checker, Scene, Violation } from './checker.ts'
-import { presenceDifference, shownValue } from './presence.ts'
-import type { Reach } from './disk.ts'
+import { presenceDifference, presenceValue } from './presence.ts'
+import type { StoredVectors } from './disk.ts'
 import { Agenda } from '../../../src/base/agenda.ts'
-import { Host, type Driven, type Life } from './host.ts'
+import { Host, type DrivenMachine, type NodeRun } from './host.ts'
 import { Ledger } from './ledger.ts'
-import { marksOf } from './marks.ts'
+import { eventLabels } from './marks.ts'
 import { SimNetwork } from './network.ts'
 import type { SimOptions } from './options.ts'
 import type { Program } from './program.ts'
 import { describe, type Action, type ActionOf, type Story } from './story.ts'
-import { makeWrite, ownFunctions } from './workload.ts'
+import { makeWrite, workloadFunctions } from './workload.ts'
 
 /** How long a healed fleet may take to converge: redialling, rejoining, and about log2(nodes) rounds of gossip. */
 export function convergenceMs(nodes: number): number {
   return 60_000 + 5_000 * Math.ceil(Math.log2(nodes + 1))
 }
 
-/** Tables whose missing rows a replica notices. A lost writer row removes a part of the vector without a trace. */
-const silentTables = tablesOfSpace.filter((each) => each !== table.writer)
-const bytesOfCell = 100
-/** How often to check whether all replicas are equal. */
+/** Tables in which a replica detects a missing row. A lost writer row would shorten the version vector undetectably. */
+const detectableLossTables = tablesOfSpace.filter((tableId) => tableId !== table.writer)
+const bytesPerCell = 100
+/** How often to check for convergence. */
 const pollMs = 250
-/** When programs open their spaces again after healing. Nodes have started by then. */
+/** Delay after healing before applications reopen their spaces. All nodes have started by then. */
 const reopenMs = 1_000
-/** How long an idle fleet is measured, after the same time to settle; and how much a node may send per second then. */
-const restMs = 6_000
-const restingBytes = 2_000
-/** The share of steps in which a node is killed while a snapshot is folded in, and while one is received. */
-const sealedPart = 0.2
-const stagedPart = 0.05
-/** A run with more events than this makes no progress. */
+/** How long an idle fleet settles and is then measured, and the most bytes per second that an idle node may send. */
+const idleMs = 6_000
+const maxIdleBytesPerSecond = 2_000
+/** Probability per step of killing a node while it applies a snapshot, and while it receives one. */
+const killWhileApplyingRate = 0.2
+const killWhileStagingRate = 0.05
+/** A run with more events than this is considered livelocked. */
 const maxEvents = 3_000_000
 
 export interface Outcome {
@@ -61,15 +61,17 @@ export interface Outcome {
   readonly events: number
   readonly writes: number
   readonly tookMs: number
-  /** Virtual time from the end of the faults until all replicas were equal. The longest, if that was awaited several times. */
+  /**
+   * Virtual time from the end of the faults until convergence. The maximum, if convergence was awaited more than once.
+   */
   readonly convergedMs: number
   readonly transcript: readonly string[]
 }
 
 export interface RunSettings {
   readonly verbose?: boolean
-  /** Replaces the real machine, to plant faults. */
-  readonly makeMachine?: (config: MachineConfig) => Driven
+  /** Replaces the real machine, to inject bugs. */
+  readonly makeMachine?: (config: MachineConfig) => DrivenMachine
   readonly checkers?: readonly ((scene: Scene) => Checker)[]
   readonly program?: Program
 }
@@ -89,11 +91,11 @@ export class World implements Scene {
   lostAt = 0
   damaged = false
   retention: { readonly keepMs: number; readonly keepBytes: number }
-  readonly #story: Story
+  readonly #scenario: Story
   readonly #settings: RunSettings
   readonly #agenda = new Agenda()
-  /** The nodes that stay, which must become equal. */
-  readonly #core: readonly Host[]
+  /** The nodes that are not permanently lost, which must converge. */
+  readonly #survivors: readonly Host[]
   readonly #checkers: readonly Checker[]
   readonly #transcript: string[] = []
   #trace = 0x811c9dc5
@@ -101,38 +103,38 @@ export class World implements Scene {
   #writes = 0
   #convergedMs = 0
   healed = false
-  #ambushesLeft: number
-  readonly #ambushChance: Prng
+  #snapshotCrashesLeft: number
+  readonly #snapshotCrashChance: Prng
 
-  constructor(story: Story, settings: RunSettings = {}) {
-    this.#story = story
+  constructor(scenario: Story, settings: RunSettings = {}) {
+    this.#scenario = scenario
     this.#settings = settings
     const { program } = settings
     const rules = program?.rules !== undefined
-    this.options = program === undefined ? story.options : { ...story.options, rules, moreRules: rules }
-    this.functions = this.options.moreRules ? (program?.custom ?? ownFunctions) : undefined
-    this.retention = story.options.retention
-    this.#ambushesLeft = story.options.ambushes
-    this.#ambushChance = prng(story.options.seed).fork(8)
-    this.spaceNames = story.options.holders.map((_, index) => this.spaceName(index))
+    this.options = program === undefined ? scenario.options : { ...scenario.options, rules, moreRules: rules }
+    this.functions = this.options.moreRules ? (program?.custom ?? workloadFunctions) : undefined
+    this.retention = scenario.options.retention
+    this.#snapshotCrashesLeft = scenario.options.ambushes
+    this.#snapshotCrashChance = prng(scenario.options.seed).fork(8)
+    this.spaceNames = scenario.options.holders.map((_, index) => this.spaceName(index))
     this.hosts = Array.from({ length: this.options.nodes }, (_, index) => new Host(this, index))
     const lost = new Set(this.options.lost.map(({ node }) => node))
-    this.#core = this.hosts.filter(({ index }) => !lost.has(index))
+    this.#survivors = this.hosts.filter(({ index }) => !lost.has(index))
     this.network = new SimNetwork(this, this.hosts, this.options.seed, this.options.latencyMs)
-    this.#checkers = (settings.checkers ?? []).map((makeOne) => makeOne(this))
+    this.#checkers = (settings.checkers ?? []).map((createChecker) => createChecker(this))
   }
 
   run(): Outcome {
     const start = prng(this.options.seed).fork(7)
     for (const host of this.hosts) this.plan(start.below(500), () => host.start())
-    for (const action of this.#story.actions) this.plan(action.at, () => this.#act(action))
+    for (const action of this.#scenario.actions) this.plan(action.at, () => this.#act(action))
     this.#runUntil(this.options.faultsMs)
     this.#heal()
     this.#converge('after healing')
-    this.#rest()
+    this.#checkIdleTraffic()
     this.#check()
     if (this.violations.length === 0) {
-      for (const host of this.#core) this.#restart(host, true)
+      for (const host of this.#survivors) this.#restart(host, true)
       this.#converge('after starting again')
       this.#check()
     }
@@ -168,22 +170,23 @@ export class World implements Scene {
     if (this.violations.length > 0) return
     this.log(() => 'all faults end')
     this.healed = true
-    // Consequences of faults remain for now: half-open links, members that are thought dead, full queues.
+    // The effects of the faults persist for now: half-open links, members believed dead, full queues.
     this.network.heal()
     this.plan(this.now, () => {
       for (const host of this.hosts) {
         host.heal()
-        // A machine waits for the latest time that it was told, so an operator who sets a clock far back restarts it.
+        // A machine waits until its clock reaches the latest time that it has seen, so an operator who sets a clock far
+        // back restarts the node.
         if (host.up && (this.options.restartAll || host.wentBack)) this.#restart(host, false)
         else host.start()
       }
-      this.#endClones()
-      this.#lose()
+      this.#wipeClones()
+      this.#loseNodes()
     })
     this.plan(this.now + reopenMs, () => this.#reopen())
   }
 
-  /** Programs open their spaces again. A node may have lost a space together with its first writes. */
+  /** Reopens the spaces, as applications would. A node may have lost a space together with its first writes. */
   #reopen(): void {
     for (const name of this.spaceNames) {
       const holders = this.holders(name)
@@ -193,8 +196,8 @@ export class World implements Scene {
     }
   }
 
-  /** The operator must not run both the original and the copy in the end, so the copy starts over. */
-  #endClones(): void {
+  /** Wipes every clone, because an operator must not keep running both the original and the copy. */
+  #wipeClones(): void {
     const seen = new Set<string>()
     for (const host of this.hosts) {
       const node = host.node
@@ -211,8 +214,8 @@ export class World implements Scene {
     }
   }
 
-  /** Some nodes never return. */
-  #lose(): void {
+  /** Takes down the nodes that never recover. */
+  #loseNodes(): void {
     for (const { node, how } of this.options.lost) {
       const host = this.hosts[node] as Host
       this.log(() => `node ${node} is ${how} for ever`)
@@ -221,16 +224,16 @@ export class World implements Scene {
       const sides = this.hosts.map(({ index }) => (index === node ? 0 : 1))
       const always = { at: this.now, chance: 0, forMs: Infinity, how: 'hole', oneWay: true, flapMs: 0 } as const
       this.network.partition({ kind: 'partition', sides, ...always })
-      // Writes that no other disk has are lost with them.
-      const others = this.#core.map(({ disk }) => disk.surelyReach)
+      // Writes that no other disk holds are lost with the node.
+      const others = this.#survivors.map(({ disk }) => disk.surelyReach)
       this.ledger.diskLost(host.disk.reach, new Map(), others)
       this.ledger.nodeLost(node)
     }
   }
 
   #restart(host: Host, power: boolean): void {
-    const keeps = host.durability === 'disk'
-    host.crash(power && keeps ? 'power' : 'kill')
+    const isDurable = host.durability === 'disk'
+    host.crash(power && isDurable ? 'power' : 'kill')
     this.plan(this.now + 1, () => host.start())
   }
 
@@ -239,55 +242,60 @@ export class World implements Scene {
     const until = Math.max(since, this.network.quietAt) + convergenceMs(this.options.nodes) + this.#transferMs()
     while (this.violations.length === 0) {
       this.#runUntil(this.now + pollMs)
-      const behind = this.#behind()
-      if (behind === undefined) {
+      const divergence = this.#findDivergence()
+      if (divergence === undefined) {
         this.#convergedMs = Math.max(this.#convergedMs, this.now - since)
         this.log(() => `all are equal, ${this.now - since} ms ${when}`)
         return
       }
       if (this.now < until) continue
-      this.violate('converges', `${when}, ${until - since} ms did not suffice: ${behind}`)
+      this.violate('converges', `${when}, ${until - since} ms did not suffice: ${divergence}`)
     }
   }
 
-  /** Time to transfer all cells of the largest space three times, which settling a fork may take. */
+  /** Returns the time to transfer all cells of the largest space three times, which fork recovery may need. */
   #transferMs(): number {
     const { bounds, latencyMs, syncMs } = this.options
     if (bounds.windowBytes === undefined) return 0
     const siblings = this.hosts.flatMap(
       ({ replica }) => replica?.spaces.map(({ tree }) => tree.root[4] as number) ?? [],
     )
-    const windows = (Math.max(0, ...siblings) * bytesOfCell) / bounds.windowBytes
+    const windows = (Math.max(0, ...siblings) * bytesPerCell) / bounds.windowBytes
     return Math.ceil(3 * windows * (2 * latencyMs[1] + syncMs[1]))
   }
 
-  /** An idle fleet sends little, however much data it holds. A session without an end would show here. */
-  #rest(): void {
-    // Slow links still deliver, and nodes that met last exchange durability reports.
-    this.#runUntil(Math.max(this.now, this.network.quietAt) + restMs)
+  /** Checks that an idle fleet sends little, however much data it holds. This catches sync sessions that never end. */
+  #checkIdleTraffic(): void {
+    // Slow links are still delivering, and the nodes that connected last are exchanging durability reports.
+    this.#runUntil(Math.max(this.now, this.network.quietAt) + idleMs)
     const before = this.network.sentBytes
     const written = this.counts.get('delta: own')
     const since = this.now
-    this.#runUntil(this.now + restMs)
+    this.#runUntil(this.now + idleMs)
     if (this.violations.length > 0 || this.counts.get('delta: own') !== written) return
     const rate = (this.network.sentBytes - before) / this.hosts.length / ((this.now - since) / 1000)
-    if (rate > restingBytes) {
-      this.violate('rest', `at rest each node sends ${Math.round(rate)} bytes a second, more than ${restingBytes}`)
+    if (rate > maxIdleBytesPerSecond) {
+      this.violate(
+        'rest',
+        `at rest each node sends ${Math.round(rate)} bytes a second, more than ${maxIdleBytesPerSecond}`,
+      )
     }
   }
 
-  /** Which node or space has not converged yet. Undefined once all replicas are equal and on disk. */
-  #behind(): string | undefined {
-    for (const host of this.#core) {
+  /**
+   * Describes a node or space that has not converged yet. Returns undefined once all replicas are equal and on disk.
+   */
+  #findDivergence(): string | undefined {
+    for (const host of this.#survivors) {
       if (!host.up) return `node ${host.index} is down`
       if (!host.settled) return `node ${host.index} has rows that wait for the disk`
-      const { conflicts, replica } = (host.current as Life).machine
-      const found = replica.spaces.some((space) => (conflicts?.cases(space).pending.length ?? 0) > 0)
-      if (found) return `node ${host.index} has found what is on no record`
+      const { conflicts, replica } = (host.current as NodeRun).machine
+      const hasPendingConflicts = replica.spaces.some((space) => (conflicts?.cases(space).pending.length ?? 0) > 0)
+      if (hasPendingConflicts) return `node ${host.index} has found what is on no record`
       if (replica.deletions.unrescued.size > 0) return `node ${host.index} still searches a deleted space`
     }
-    for (const host of this.#core) {
-      for (const other of this.#core) {
+    for (const host of this.#survivors) {
+      for (const other of this.#survivors) {
         const members = host.current?.machine.membership
         if (host === other || members === undefined) continue
         const state = members.member(other.node as NodeId)?.state
@@ -299,24 +307,25 @@ export class World implements Scene {
       const [first, ...others] = this.holders(name)
       // A space without writes only exists on nodes that have opened it.
       if (this.holders(name).every(({ replica }) => (replica?.find(name)?.vector.size ?? 0) === 0)) continue
-      const one = first?.replica?.find(name)
-      if (first === undefined || one === undefined) return `node ${first?.index} has no ${name}`
+      const reference = first?.replica?.find(name)
+      if (first === undefined || reference === undefined) return `node ${first?.index} has no ${name}`
       for (const host of [first, ...others]) {
         const other = host.replica?.find(name)
         if (other === undefined) return `node ${host.index} has no ${name}`
-        if (other.id !== one.id) return `${name}: node ${host.index} is in another generation than node ${first.index}`
+        if (other.id !== reference.id)
+          return `${name}: node ${host.index} is in another generation than node ${first.index}`
         if (other.catchingUp) return `node ${host.index} is catching up in ${name}`
-        for (const origin of [...one.vector.keys(), ...other.vector.keys()]) {
-          const [a, b] = [one.vector.get(origin) ?? 0, other.vector.get(origin) ?? 0]
+        for (const origin of [...reference.vector.keys(), ...other.vector.keys()]) {
+          const [a, b] = [reference.vector.get(origin) ?? 0, other.vector.get(origin) ?? 0]
           if (a === b) continue
           return `${name}: of ${origin.slice(16)} node ${first.index} has ${a} and node ${host.index} ${b}`
         }
-        if (toHex(one.history.contextDigest()) !== toHex(other.history.contextDigest())) {
+        if (toHex(reference.history.contextDigest()) !== toHex(other.history.contextDigest())) {
           return `${name}: nodes ${first.index} and ${host.index} have the same vector with other histories`
         }
-        const apart = presenceDifference(first, host, name) ?? presenceDifference(host, first, name)
-        if (apart !== undefined) return apart
-        if (one.tree.root.join() !== other.tree.root.join())
+        const difference = presenceDifference(first, host, name) ?? presenceDifference(host, first, name)
+        if (difference !== undefined) return difference
+        if (reference.tree.root.join() !== other.tree.root.join())
           return `${name}: the roots of nodes ${first.index} and ${host.index} differ`
       }
     }
@@ -338,13 +347,13 @@ export class World implements Scene {
       this.log(() => describe(action))
       this.count(`fault: ${action.kind}${action.kind === 'crash' ? ` (${action.how})` : ''}`)
     }
-    // Actions on links name no single node, and do not use this one.
+    // Actions on links name no single node, and ignore this host.
     const host = this.hosts['node' in action ? action.node : 0] as Host
     switch (action.kind) {
       case 'write':
         return this.#write(action, host)
       case 'show':
-        return this.#show(action, host)
+        return this.#publishPresence(action, host)
       case 'crash': {
         const again = (): void => this.plan(this.now + action.forMs, () => host.start())
         if (action.how === 'stop') return host.stop(again)
@@ -384,7 +393,7 @@ export class World implements Scene {
         return this.#clone(action)
       case 'vanish':
       case 'unreadable': {
-        const tables = action.kind === 'vanish' ? silentTables : tablesOfSpace
+        const tables = action.kind === 'vanish' ? detectableLossTables : tablesOfSpace
         if (!host.disk.damage(action.kind, tables, prng(action.chance))) return
         this.rolledBack = true
         this.damaged = true
@@ -416,10 +425,10 @@ export class World implements Scene {
     host.wrote()
   }
 
-  #show({ agent, chance, space: index, ttlMs }: ActionOf<'show'>, host: Host): void {
+  #publishPresence({ agent, chance, space: index, ttlMs }: ActionOf<'show'>, host: Host): void {
     const space = host.replica?.find(this.spaceName(index))
     if (space === undefined || this.now < host.frozenUntil) return
-    const value = ttlMs === 0 ? new Uint8Array(0) : shownValue(chance)
+    const value = ttlMs === 0 ? new Uint8Array(0) : presenceValue(chance)
     host.receive({ kind: 'show', shown: { kind: 'set', space: space.id, agent, value, ttlMs } })
   }
 
@@ -427,9 +436,9 @@ export class World implements Scene {
     const name = this.spaceName(index)
     const space = host.replica?.find(name)
     if (space === undefined || this.now < host.frozenUntil) return
-    // Deleting one of several independently created spaces would not end the others. That is not tested here.
+    // Deleting one of several independently created spaces would not delete the others. That case is not tested here.
     const others = this.hosts.filter(
-      (one, at) => one !== host && this.#story.options.holders[index]?.includes(at) === true,
+      (other, at) => other !== host && this.#scenario.options.holders[index]?.includes(at) === true,
     )
     const isKnown = ({ node, replica }: Host): boolean =>
       node !== undefined && space.holders.has(node) && replica?.find(name)?.holders.has(host.node ?? '') !== false
@@ -439,10 +448,10 @@ export class World implements Scene {
   }
 
   /**
-   * A node has reported `space_apart`: another one has a different space of that name. The operator deletes the older space.
-   * Its content is not imported into the newer one.
+   * Handles a `space_apart` report, which means that another node has a different space of the same name. The operator
+   * deletes the older space, without importing its content into the newer one.
    */
-  #endOlder(host: Host): void {
+  #deleteOlderSpace(host: Host): void {
     for (const name of this.spaceNames) {
       const space = host.replica?.find(name)
       if (space === undefined || host.current?.machine.news?.apart(space).length === 0) continue
@@ -465,12 +474,12 @@ export class World implements Scene {
     if (source !== undefined && (source.disk.size === 0 || source.disk.damaged)) return
     host.crash('kill')
     if (source !== undefined) {
-      // The copy may take the original's rights for those of an earlier incarnation of its own.
+      // The copy may mistake the original's escrow rights for those of its own earlier run.
       this.rolledBack = true
       host.disk.copyOf(source.disk)
     } else if (action.kind === 'wipe') host.disk.wipe()
     else if (host.disk.restore()) {
-      // Alone, it takes over the rights of its earlier incarnation without knowing what that has spent since.
+      // If isolated, it takes over the escrow rights of its earlier run without knowing what that run has since spent.
       this.rolledBack = true
     } else this.count('fault: there was no backup')
     this.diskLost(host, before, action.kind)
@@ -494,8 +503,8 @@ export class World implements Scene {
     this.#agenda.plan(Math.max(at, this.now), run)
   }
 
-  count(what: string): void {
-    this.counts.set(what, (this.counts.get(what) ?? 0) + 1)
+  count(label: string): void {
+    this.counts.set(label, (this.counts.get(label) ?? 0) + 1)
   }
 
   violate(rule: string, what: string): void {
@@ -503,11 +512,11 @@ export class World implements Scene {
     this.log(() => `VIOLATION [${rule}] ${what}`)
   }
 
-  log(what: () => string): void {
-    if (this.#settings.verbose === true) this.#transcript.push(`${String(this.now).padStart(8)}  ${what()}`)
+  log(message: () => string): void {
+    if (this.#settings.verbose === true) this.#transcript.push(`${String(this.now).padStart(8)}  ${message()}`)
   }
 
-  makeMachine(config: MachineConfig): Driven {
+  makeMachine(config: MachineConfig): DrivenMachine {
     return this.#settings.makeMachine?.(config) ?? new Machine(config)
   }
 
@@ -517,34 +526,34 @@ export class World implements Scene {
 
   holders(name: string): Host[] {
     const nodes = this.options.holders[this.spaceNames.indexOf(name)] ?? []
-    // A copied directory brings the spaces of the other node along.
-    return this.#core.filter(({ index, replica }) => nodes.includes(index) || replica?.find(name) !== undefined)
+    // A copied directory includes the other node's spaces.
+    return this.#survivors.filter(({ index, replica }) => nodes.includes(index) || replica?.find(name) !== undefined)
   }
 
-  changed(host: Host, life: Life, change: ContentChange): void {
-    if (change.kind === 'merged') for (const checker of this.#checkers) checker.merged?.(host, life, change.space)
+  changed(host: Host, run: NodeRun, change: ContentChange): void {
+    if (change.kind === 'merged') for (const checker of this.#checkers) checker.merged?.(host, run, change.space)
     if (change.kind !== 'applied') return
     const { space, delta, body, own } = change
     this.#mix(host.index, delta.seq)
     this.#mix(space.tree.root[0] as number, body.length)
     this.count(own ? 'delta: own' : 'delta: received')
     if (own && delta.reason === 'expired') this.count('write: expired')
-    for (const checker of this.#checkers) checker.applied?.(host, life, change)
+    for (const checker of this.#checkers) checker.applied?.(host, run, change)
     if (!own) this.log(() => `node ${host.index} applies ${delta.origin.slice(16)}-${delta.seq} in ${space.name}`)
   }
 
-  /** The roster that the operator has configured, without this node. */
+  /** Returns the roster that the operator has configured, without this node. */
   rosterOf(host: Host): readonly NodeId[] {
     const nodes = this.hosts.flatMap(({ node }) => (node === undefined ? [] : [node as NodeId]))
     return [...new Set(nodes)].filter((node) => node !== host.node)
   }
 
-  opened(host: Host, life: Life): void {
+  opened(host: Host, run: NodeRun): void {
     // The operator adds a node to the roster once it exists, and removes one that was wiped.
     for (const other of this.hosts) if (other.replica !== undefined) other.replica.cut.roster = this.rosterOf(other)
-    this.#mix(host.index, life.number)
+    this.#mix(host.index, run.number)
     this.count('node: started')
-    for (const checker of this.#checkers) checker.opened?.(host, life)
+    for (const checker of this.#checkers) checker.opened?.(host, run)
   }
 
   notified(host: Host, job: ConflictJob): void {
@@ -557,25 +566,25 @@ export class World implements Scene {
       () =>
         `node ${host.index} tells ${JSON.stringify(event, (name, value: unknown) => (name === 'space' && typeof value === 'object' ? (value as { name: string }).name : value))}`,
     )
-    for (const mark of marksOf(event)) this.count(mark)
+    for (const label of eventLabels(event)) this.count(label)
     for (const checker of this.#checkers) checker.event?.(host, event)
     if (event.kind === 'sync' && event.event.kind === 'integrity' && event.event.peer === undefined) host.unsound()
     if (event.kind === 'failed' && event.code === 'store_damaged' && host.disk.damaged) host.setAside()
-    if (event.kind === 'failed' && event.code === 'space_apart') this.plan(this.now, () => this.#endOlder(host))
+    if (event.kind === 'failed' && event.code === 'space_apart') this.plan(this.now, () => this.#deleteOlderSpace(host))
   }
 
-  /** A node reports that a peer broke the protocol. */
-  accused(host: Host, code: string, what: string): void {
+  /** Called when a node reports that a peer violated the protocol. */
+  accused(host: Host, code: string, message: string): void {
     this.count(`peer fault: ${code}`)
-    for (const checker of this.#checkers) checker.accused?.(host, code, what)
+    for (const checker of this.#checkers) checker.accused?.(host, code, message)
   }
 
-  /** A disk lost rows: it was restored, wiped, or lost power. */
-  diskLost(host: Host, before: Reach, why: string): void {
+  /** Called when a disk has lost rows because it was restored or wiped, or lost power. */
+  diskLost(host: Host, before: StoredVectors, cause: string): void {
     this.lostAt = this.now
     const others = this.hosts.filter((other) => other !== host).map(({ disk }) => disk.surelyReach)
     const excused = this.ledger.diskLost(before, host.disk.surelyReach, others)
-    if (excused > 0) this.log(() => `node ${host.index} had the last copy of ${excused} acknowledged writes (${why})`)
+    if (excused > 0) this.log(() => `node ${host.index} had the last copy of ${excused} acknowledged writes (${cause})`)
   }
 
   stored(host: Host, batch: number): void {
@@ -584,21 +593,24 @@ export class World implements Scene {
     for (const checker of this.#checkers) checker.stored?.(host)
   }
 
-  stepped(host: Host, life: Life): void {
+  stepped(host: Host, run: NodeRun): void {
     this.#mix(host.index, this.now)
-    for (const checker of this.#checkers) checker.stepped?.(host, life)
-    this.#ambush(host, life)
+    for (const checker of this.#checkers) checker.stepped?.(host, run)
+    this.#maybeCrashDuringSnapshot(host, run)
   }
 
-  /** Kills a node while it takes over a snapshot, or another one, which may be the sender. */
-  #ambush(host: Host, life: Life): void {
-    if (this.#ambushesLeft === 0 || this.healed) return
-    const { spaces } = life.machine.replica
-    const isSealed = spaces.some(({ adoption }) => adoption !== undefined)
-    if (!isSealed && !spaces.some(({ staging }) => staging !== undefined)) return
-    const chance = this.#ambushChance
-    if (!chance.chance(isSealed ? sealedPart : stagedPart)) return
-    this.#ambushesLeft--
+  /**
+   * Occasionally crashes a node while it receives or applies a snapshot, or crashes a random node, which may be the
+   * sender.
+   */
+  #maybeCrashDuringSnapshot(host: Host, run: NodeRun): void {
+    if (this.#snapshotCrashesLeft === 0 || this.healed) return
+    const { spaces } = run.machine.replica
+    const isApplying = spaces.some(({ adoption }) => adoption !== undefined)
+    if (!isApplying && !spaces.some(({ staging }) => staging !== undefined)) return
+    const chance = this.#snapshotCrashChance
+    if (!chance.chance(isApplying ? killWhileApplyingRate : killWhileStagingRate)) return
+    this.#snapshotCrashesLeft--
     const victim = chance.chance(0.75) ? host : chance.pick(this.hosts)
     const how = chance.pick(['kill', 'power'] as const)
     const forMs = 1 + chance.below(chance.pick([200, 3_000]))
@@ -610,17 +622,17 @@ export class World implements Scene {
     })
   }
 
-  sent(host: Host, life: Life, bytes: Uint8Array): void {
-    for (const checker of this.#checkers) checker.sent?.(host, life, bytes)
+  sent(host: Host, run: NodeRun, bytes: Uint8Array): void {
+    for (const checker of this.#checkers) checker.sent?.(host, run, bytes)
   }
 
-  /** Adds two numbers to the trace. FNV-1a over words. */
+  /** Mixes two numbers into the trace hash (FNV-1a over words). */
   #mix(a: number, b: number): void {
     this.#trace = Math.imul(this.#trace ^ a, 0x01000193)
     this.#trace = Math.imul(this.#trace ^ b, 0x01000193)
   }
 }
 
-export function runStory(story: Story, settings: RunSettings = {}): Outcome {
-  return new World(story, settings).run()
+export function runStory(scenario: Story, settings: RunSettings = {}): Outcome {
+  return new World(scenario, settings).run()
 }

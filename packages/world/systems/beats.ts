@@ -1,4 +1,7 @@
-/** Adds to a system what a space knows about the agents behind its things. See docs/reference/systems.md#agents-that-hang. */
+/**
+ * Decorates an adapter with the liveness of the agents behind its resources, as known from a space. See
+ * docs/reference/systems.md#agents-that-hang.
+ */
 import { checkOptions } from '../../../src/base/options.ts'
 import type { Found } from '../../../src/tasks/drift/difference.ts'
 import { allTasks } from '../../client/all-tasks.ts'
@@ -8,40 +11,46 @@ import type { System } from '../system.ts'
 export interface BeatOptions {
   /** The space in which the agents announce themselves with `presence.keep`, and take their tasks. */
   readonly space: BeatSpace
-  /** The name of the agent for a wanted id. By default they are the same. Undefined if it does not announce itself. */
+  /**
+   * Maps a desired-state id to its agent's name; by default they are equal. Returns undefined if the agent does not
+   * announce itself.
+   */
   readonly agent?: (id: string) => string | undefined
 }
 
 export interface BeatSpace {
-  readonly presence: { list(): Present | Promise<Present> }
+  readonly presence: { list(): PresenceList | Promise<PresenceList> }
   readonly tasks: Pick<TaskDoor<never>, 'list'>
 }
 
-type Present = readonly { readonly agent: string }[]
+type PresenceList = readonly { readonly agent: string }[]
 
-const verbs = ['create', 'update', 'remove', 'restart', 'quarantine', 'logs'] as const
+const adapterMethods = ['create', 'update', 'remove', 'restart', 'quarantine', 'logs'] as const
 
-/** The same system. A thing is stuck there if its agent is not present, does no task, and the system itself sees no progress. */
-export function beats(system: System, options: BeatOptions): System {
+/**
+ * Wraps an adapter. A resource counts as stuck if its agent is not present and runs no task, and the adapter itself
+ * sees no progress.
+ */
+export function beats(adapter: System, options: BeatOptions): System {
   const { space, agent: agentOf = (id: string): string | undefined => id } = checkOptions(options, ['space', 'agent'])
-  const can = verbs.filter((verb) => system[verb] !== undefined)
+  const supported = adapterMethods.filter((method) => adapter[method] !== undefined)
   return {
-    ...Object.fromEntries(can.map((verb) => [verb, system[verb]?.bind(system)])),
-    ...(system.findAfterMs !== undefined && { findAfterMs: system.findAfterMs }),
-    async *list(asked) {
-      const things: Found[] = []
-      for await (const found of system.list(asked)) things.push(found)
+    ...Object.fromEntries(supported.map((method) => [method, adapter[method]?.bind(adapter)])),
+    ...(adapter.findAfterMs !== undefined && { findAfterMs: adapter.findAfterMs }),
+    async *list(listOptions) {
+      const resources: Found[] = []
+      for await (const resource of adapter.list(listOptions)) resources.push(resource)
       const present = new Set((await space.presence.list()).map(({ agent }) => agent))
-      const isHere = ({ of }: Found): boolean => {
+      const isPresent = ({ of }: Found): boolean => {
         const agent = of === undefined ? undefined : agentOf(of)
         return agent === undefined || present.has(agent)
       }
-      const busy = things.every(isHere) ? new Set<string>() : await agentsAtWork(space)
-      for (const found of things) {
-        const agent = found.of === undefined ? undefined : agentOf(found.of)
-        // A process that is there may hang all the same, so the agent's own sign of life counts.
-        const own = agent && { seenMs: present.has(agent) ? Date.now() : 0, isBusy: busy.has(agent) }
-        yield own ? { ...found, activity: { ...found.activity, ...own } } : found
+      const busy = resources.every(isPresent) ? new Set<string>() : await agentsAtWork(space)
+      for (const resource of resources) {
+        const agent = resource.of === undefined ? undefined : agentOf(resource.of)
+        // A running process may still hang, so the agent's own presence is what counts.
+        const liveness = agent && { seenMs: present.has(agent) ? Date.now() : 0, isBusy: busy.has(agent) }
+        yield liveness ? { ...resource, activity: { ...resource.activity, ...liveness } } : resource
       }
     },
   }

@@ -1,56 +1,62 @@
-/** The common part of all channels, which are the ways in which people write to agents. See docs/reference/systems.md. */
+/**
+ * Shared adapter logic for channels, the messaging services through which people write to agents. See
+ * docs/reference/systems.md.
+ */
 import type { Fields } from '../../../src/base/value.ts'
 import { checkOptions } from '../../../src/base/options.ts'
 import type { Found } from '../../../src/tasks/drift/difference.ts'
 import { NotDone } from '../effect.ts'
 import type { System } from '../system.ts'
-import { lookAtAll } from './pool.ts'
+import { observeEach } from './pool.ts'
 
-/** How an agent is known to the provider of a channel. */
+/** The credentials that identify an agent to a channel's provider. */
 export interface Bot {
   readonly token: string
 }
 
-export interface ChannelOptions<One extends Bot = Bot> {
+export interface ChannelOptions<BotType extends Bot = Bot> {
   /**
-   * By the names under which they are wanted. A text is a token, and a token may be all of a bot as JSON, since it often comes from one secret. A function
-   * is called whenever the bot is needed. New ones may be added at any time.
+   * The bots, by desired-state id. A string is a token, and a token may hold the whole bot as JSON, since it often
+   * comes from a single secret. A function is called whenever the bot is needed. Bots may be added at any time.
    */
-  readonly bots: Readonly<Record<string, One | string | (() => string | Promise<string>)>>
+  readonly bots: Readonly<Record<string, BotType | string | (() => string | Promise<string>)>>
   /** The address of the provider, for tests. */
   readonly url?: string
 }
 
 export interface ChannelState {
-  /** The name that the provider gives to the bot. */
+  /** The provider's id for the bot. */
   readonly id: string
-  /** Where it sends the messages. Empty if it does not. */
+  /** The URL to which the provider delivers messages, or empty if there is none. */
   readonly webhook: string
-  /** Why messages do not arrive, as far as the provider tells. */
+  /** Why messages are not delivered, as reported by the provider. */
   readonly error: string | null
   readonly more?: Fields
 }
 
-export interface Channel<One extends Bot> {
-  readonly look: (bot: One, signal: AbortSignal) => Promise<ChannelState>
-  /** From now on, messages go to this address; to none if it is empty. */
-  readonly connect: (bot: One, webhook: string, signal: AbortSignal) => Promise<unknown>
+export interface Channel<BotType extends Bot> {
+  readonly look: (bot: BotType, signal: AbortSignal) => Promise<ChannelState>
+  /** Sets the webhook URL. An empty string disables delivery. */
+  readonly connect: (bot: BotType, webhook: string, signal: AbortSignal) => Promise<unknown>
 }
 
-/** The things are the webhooks that are on. Each has `webhook` and `error`, and any update sets it again. */
-export function channel<One extends Bot>(
-  { look, connect }: Channel<One>,
-  options: ChannelOptions<One>,
+/**
+ * Creates an adapter whose resources are the active webhooks. Each has the fields `webhook` and `error`, and any update
+ * registers the webhook again.
+ */
+export function channel<BotType extends Bot>(
+  { look, connect }: Channel<BotType>,
+  options: ChannelOptions<BotType>,
 ): Required<Omit<System, 'match' | 'restart' | 'quarantine' | 'logs'>> {
   const { bots } = checkOptions(options, ['bots', 'url'])
 
-  async function botOf(name: string): Promise<One> {
-    const given = bots[name]
-    if (given === undefined) throw new NotDone(`there is no bot for ${name}`)
-    const known = typeof given === 'function' ? await given() : given
-    const bot = typeof known === 'string' ? { token: known } : known
+  async function botOf(name: string): Promise<BotType> {
+    const source = bots[name]
+    if (source === undefined) throw new NotDone(`there is no bot for ${name}`)
+    const resolved = typeof source === 'function' ? await source() : source
+    const bot = typeof resolved === 'string' ? { token: resolved } : resolved
     const token = bot.token.trim()
-    return (token.startsWith('{') ? { ...bot, ...(JSON.parse(token) as One) } : { ...bot, token }) as One
+    return (token.startsWith('{') ? { ...bot, ...(JSON.parse(token) as BotType) } : { ...bot, token }) as BotType
   }
 
   async function set(name: string, webhook: unknown, signal: AbortSignal): Promise<void> {
@@ -66,9 +72,9 @@ export function channel<One extends Bot>(
 
   return {
     findAfterMs: 2_000,
-    async *list(given) {
-      for await (const found of lookAtAll(bots, given, (name) => find(name, given.signal))) {
-        if (found.fields['webhook'] !== '') yield found
+    async *list(listOptions) {
+      for await (const resource of observeEach(bots, listOptions, (name) => find(name, listOptions.signal))) {
+        if (resource.fields['webhook'] !== '') yield resource
       }
     },
     async create(of, { webhook }, { signal }) {

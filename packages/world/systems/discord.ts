@@ -1,4 +1,4 @@
-/** Bots of Discord that get their interactions over HTTP. See docs/reference/systems.md. */
+/** Channel adapter for Discord bots that receive their interactions over HTTP. See docs/reference/systems.md. */
 import type { System } from '../system.ts'
 import { channel, type ChannelOptions } from './channel.ts'
 import { callJson, type HttpRequest } from './http.ts'
@@ -8,7 +8,10 @@ interface Application {
   readonly interactions_endpoint_url: string | null
 }
 
-/** Discord tries a new address at once, and refuses one that does not answer as it should. Afterwards it tells nothing about failures. */
+/**
+ * Creates the adapter. Discord verifies a new URL immediately and rejects one that does not respond correctly. It
+ * reports no delivery failures after that.
+ */
 export function discord(options: ChannelOptions): System {
   const { url: base = 'https://discord.com' } = options
   const call = (token: string, rest: Omit<HttpRequest, 'url'>): Promise<Application> => {

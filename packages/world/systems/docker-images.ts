@@ -1,4 +1,4 @@
-/** Images that a Docker host gets from their registries. */
+/** Pulls images from their registries to a Docker host. */
 import { once } from 'node:events'
 import { readFile } from 'node:fs/promises'
 import type { IncomingMessage } from 'node:http'
@@ -7,24 +7,27 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { NotDone } from '../effect.ts'
 
-/** Docker's own registry has this name in the file of `docker login`. */
-const usualRegistry = 'https://index.docker.io/v1/'
-/** Progress is told so often. A guess. */
-const tellMs = 1_000
+/** The name of Docker Hub in the file that `docker login` writes. */
+const defaultRegistry = 'https://index.docker.io/v1/'
+/** Minimum interval between progress reports. Untuned. */
+const progressIntervalMs = 1_000
 
-/** The parameters of `POST /images/create`. Without a tag, Docker would pull all that there are. */
-export function parametersOf(image: string): string {
+/** Returns the query of `POST /images/create`. Without a tag, Docker would pull all tags. */
+export function pullQuery(image: string): string {
   const [, name = image, tag = 'latest'] = /^(.+):([^/:@]+)$/.exec(image) ?? []
   return new URLSearchParams(image.includes('@') ? { fromImage: image } : { fromImage: name, tag }).toString()
 }
 
-/** The login for the registry of the image that `docker login` has written, as the header of a pull. */
-export async function loginFor(image: string): Promise<Readonly<Record<string, string>>> {
+/**
+ * Returns the authentication header for a pull, from the credentials that `docker login` stored for the image's
+ * registry.
+ */
+export async function registryAuthHeaders(image: string): Promise<Readonly<Record<string, string>>> {
   const [first = '', ...rest] = image.split('/')
-  const registry = rest.length > 0 && /[.:]|^localhost$/.test(first) ? first : usualRegistry
+  const registry = rest.length > 0 && /[.:]|^localhost$/.test(first) ? first : defaultRegistry
   const file = join(process.env['DOCKER_CONFIG'] ?? join(homedir(), '.docker'), 'config.json')
-  const written = await readFile(file, 'utf8').catch(() => '{}')
-  const { auths } = JSON.parse(written) as { readonly auths?: Readonly<Record<string, { readonly auth?: string }>> }
+  const config = await readFile(file, 'utf8').catch(() => '{}')
+  const { auths } = JSON.parse(config) as { readonly auths?: Readonly<Record<string, { readonly auth?: string }>> }
   const login = auths?.[registry]?.auth
   if (login === undefined) return {}
   const [, username, password] = /^([^:]*):(.*)$/s.exec(Buffer.from(login, 'base64').toString()) ?? []
@@ -36,18 +39,18 @@ interface PullEvent {
   readonly id?: string
   readonly progressDetail?: { readonly current?: number; readonly total?: number }
   readonly error?: string
-  /** Of an answer that refuses the pull. */
+  /** Set in a response that rejects the pull. */
   readonly message?: string
 }
 
-/** Reads the answer to a pull until it is done. */
+/** Reads the response stream of a pull until it completes, and reports its progress. */
 export async function untilPulled(
   image: string,
   response: IncomingMessage,
-  tell: (says: string) => void,
+  onProgress: (progress: string) => void,
 ): Promise<void> {
   const layers = new Map<string, { readonly current?: number; readonly total?: number }>()
-  let toldMs = 0
+  let reportedMs = 0
   const lines = createInterface({ input: response })
   const closed = once(lines, 'close')
   for await (const line of lines) {
@@ -55,10 +58,11 @@ export async function untilPulled(
     if (message !== undefined) throw new NotDone(`${image} cannot be pulled: ${reasonFor(message)}`)
     if (progressDetail.total === undefined) continue
     layers.set(id, progressDetail)
-    if (Date.now() - toldMs < tellMs) continue
-    toldMs = Date.now()
-    const sum = (of: 'current' | 'total'): number => [...layers.values()].reduce((all, one) => all + (one[of] ?? 0), 0)
-    tell(`pulling ${image}: ${Math.round(sum('current') / 1e6)} of ${Math.round(sum('total') / 1e6)} MB`)
+    if (Date.now() - reportedMs < progressIntervalMs) continue
+    reportedMs = Date.now()
+    const sum = (field: 'current' | 'total'): number =>
+      [...layers.values()].reduce((total, layer) => total + (layer[field] ?? 0), 0)
+    onProgress(`pulling ${image}: ${Math.round(sum('current') / 1e6)} of ${Math.round(sum('total') / 1e6)} MB`)
   }
   await closed
 }
@@ -73,6 +77,6 @@ const reasons: readonly (readonly [RegExp, string])[] = [
 ]
 
 function reasonFor(message: string): string {
-  const known = reasons.find(([pattern]) => pattern.test(message))
-  return known === undefined ? message : `${known[1]} (${message})`
+  const match = reasons.find(([pattern]) => pattern.test(message))
+  return match === undefined ? message : `${match[1]} (${message})`
 }

@@ -1,4 +1,4 @@
-/** Containers of a Docker host. See docs/reference/systems.md. */
+/** Resource adapter for the containers of a Docker host. See docs/reference/systems.md. */
 import type { Fields } from '../../../src/base/value.ts'
 import { once } from 'node:events'
 import { request, type IncomingMessage } from 'node:http'
@@ -9,23 +9,23 @@ import { checkOptions } from '../../../src/base/options.ts'
 import type { Found } from '../../../src/tasks/drift/difference.ts'
 import { NotDone } from '../effect.ts'
 import type { ListOptions, System } from '../system.ts'
-import { loginFor, parametersOf, untilPulled } from './docker-images.ts'
-import { errorIn } from './http.ts'
-import { environmentOf, lastLines, runtimeIn, shownOf, type RuntimeOptions } from './runtime.ts'
+import { registryAuthHeaders, pullQuery, untilPulled } from './docker-images.ts'
+import { parseErrorBody } from './http.ts'
+import { environmentOf, lastLines, parseRuntime, pickRuntimeFields, type RuntimeOptions } from './runtime.ts'
 
 export interface DockerOptions extends RuntimeOptions {
-  /** The label that holds the wanted id. The names of containers begin with it too. `skein` by default. */
+  /** The label that holds the desired-state id, also used as the prefix of container names. `skein` by default. */
   readonly label?: string
   /**
-   * More for `POST /containers/create` of the Engine API. With it, all wanted fields count. Without it, only those of a runtime do, which are
-   * `image`, `command`, `memory`, `cpus`, `volume` and `env`.
+   * Returns additional parameters for `POST /containers/create` of the Engine API. With this option, all desired fields
+   * are compared. Without it, only the runtime fields are: `image`, `command`, `memory`, `cpus`, `volume` and `env`.
    */
   readonly container?: (id: string, fields: Fields) => ContainerBody
   /** `/var/run/docker.sock` by default. */
   readonly socket?: string
-  /** Instead of the socket: `http://127.0.0.1:2375`. */
+  /** A TCP endpoint to use instead of the socket, such as `http://127.0.0.1:2375`. */
   readonly url?: string
-  /** Gets the progress while an image is pulled: `pulling agent:1.4: 40 of 120 MB`. */
+  /** Receives progress messages while an image is pulled, such as `pulling agent:1.4: 40 of 120 MB`. */
   readonly onProgress?: (id: string, says: string) => void
 }
 
@@ -36,12 +36,15 @@ interface ContainerBody {
   readonly [name: string]: unknown
 }
 
-/** The version of the Engine API that this program was written for: that of Docker 25. Others are used if an engine asks for them. */
-const usualVersion = '1.44'
-/** Docker waits up to a minute before it starts a container again that keeps ending. */
-const longestPauseMs = 60_000
+/**
+ * The Engine API version that this adapter was written for, that of Docker 25. Another is used if the engine requires
+ * it.
+ */
+const defaultApiVersion = '1.44'
+/** Docker backs off for up to a minute before restarting a container that keeps exiting. */
+const maxRestartBackoffMs = 60_000
 
-/** What the Engine API tells about one container. */
+/** A container, as the Engine API describes it on inspection. */
 interface Container {
   readonly Id: string
   readonly Name: string
@@ -57,10 +60,10 @@ interface ListedContainer {
   readonly Id: string
   /** Each begins with a slash. */
   readonly Names: readonly string[]
-  /** Its id if the name belongs to another image by now. */
+  /** The image id, if the name now refers to another image. */
   readonly Image: string
   readonly State: string
-  /** For people: `Up 5 minutes (healthy)`. */
+  /** Human-readable, such as `Up 5 minutes (healthy)`. */
   readonly Status: string
   /** In seconds. */
   readonly Created: number
@@ -73,43 +76,48 @@ interface Volume {
   readonly Labels: Labels | null
 }
 
-const stopped: readonly string[] = ['created', 'exited', 'dead', 'removing']
-const quarantineMark = '.quarantine-'
+const stoppedStates: readonly string[] = ['created', 'exited', 'dead', 'removing']
+const quarantineInfix = '.quarantine-'
 
 function isInQuarantine(name: string): boolean {
-  return name.includes(quarantineMark)
+  return name.includes(quarantineInfix)
 }
 
-interface Call {
+interface EngineRequest {
   readonly signal: AbortSignal
   readonly body?: object
-  /** These answers are no errors. */
+  /** Status codes that are not treated as errors. */
   readonly but?: readonly number[]
 }
 
 type HostOptions = Pick<DockerOptions, 'label' | 'socket' | 'url'>
 
-/** Speaks to the engine. */
+/** A client for the Docker Engine API. */
 class Engine {
   readonly label: string
   readonly #host: object
-  #version = usualVersion
+  #version = defaultApiVersion
 
   constructor({ label = 'skein', socket: socketPath = '/var/run/docker.sock', url }: HostOptions) {
     this.label = label
     this.#host = url === undefined ? { socketPath } : urlToHttpOptions(new URL(url))
   }
 
-  async send(method: string, path: string, { signal, body }: Call, more: Labels = {}): Promise<IncomingMessage> {
+  async send(
+    method: string,
+    path: string,
+    { signal, body }: EngineRequest,
+    extraHeaders: Labels = {},
+  ): Promise<IncomingMessage> {
     signal.throwIfAborted()
-    const headers = { 'content-type': 'application/json', ...more }
-    const asked = request({ ...this.#host, method, path: `/v${this.#version}/${path}`, signal, headers })
-    asked.end(body && JSON.stringify(body))
-    const [response] = (await once(asked, 'response')) as [IncomingMessage]
+    const headers = { 'content-type': 'application/json', ...extraHeaders }
+    const outgoing = request({ ...this.#host, method, path: `/v${this.#version}/${path}`, signal, headers })
+    outgoing.end(body && JSON.stringify(body))
+    const [response] = (await once(outgoing, 'response')) as [IncomingMessage]
     return response
   }
 
-  async call(method: string, path: string, options: Call): Promise<{ status: number; bytes: Buffer }> {
+  async call(method: string, path: string, options: EngineRequest): Promise<{ status: number; bytes: Buffer }> {
     const { but = [] } = options
     const response = await this.send(method, path, options)
     const { statusCode: status = 0 } = response
@@ -121,17 +129,17 @@ class Engine {
       return this.call(method, path, options)
     }
     if (status >= 400 && !but.includes(status))
-      throw new Error(`docker: ${status} ${errorIn(bytes.toString()).message}`)
+      throw new Error(`docker: ${status} ${parseErrorBody(bytes.toString()).message}`)
     return { status, bytes }
   }
 
-  /** Undefined if there is no such thing. */
+  /** Fetches an object, or returns undefined if it does not exist. */
   async read<T>(path: string, signal: AbortSignal): Promise<T | undefined> {
     const { status, bytes } = await this.call('GET', path, { signal, but: [404] })
     return status === 404 ? undefined : (JSON.parse(bytes.toString()) as T)
   }
 
-  /** Everything with the label, or with that of one wanted id. */
+  /** Lists all objects with the label, or only those of one desired-state id. */
   async tagged<T>(path: string, { signal, only }: ListOptions): Promise<T> {
     const filters = JSON.stringify({ label: [only === undefined ? this.label : `${this.label}=${only.of}`] })
     return (await this.read<T>(`${path}filters=${encodeURIComponent(filters)}`, signal)) as T
@@ -155,65 +163,72 @@ export function docker(options: DockerOptions = {}): Required<Omit<System, 'matc
   const inspect = (name: string, signal: AbortSignal): Promise<Container | undefined> =>
     engine.read(`containers/${name}/json`, signal)
 
-  function fieldsOf(labels: Labels | null, shown: string): Fields {
-    const { [`${label}.fields`]: fields, [`${label}.image`]: image = shown } = labels ?? {}
+  function fieldsOf(labels: Labels | null, actualImage: string): Fields {
+    const { [`${label}.fields`]: fields, [`${label}.image`]: image = actualImage } = labels ?? {}
     return {
-      ...ownOf(fields === undefined ? {} : (JSON.parse(fields) as Fields)),
-      // Somebody may have made the container anew with the old labels and another image.
-      ...((fields === undefined || image !== shown) && { image: shown }),
+      ...relevantFields(fields === undefined ? {} : (JSON.parse(fields) as Fields)),
+      // The container may have been recreated out of band with the old labels and another image.
+      ...((fields === undefined || image !== actualImage) && { image: actualImage }),
     }
   }
 
-  async function foundIn(listed: ListedContainer, signal: AbortSignal): Promise<Found | undefined> {
+  async function toResource(listed: ListedContainer, signal: AbortSignal): Promise<Found | undefined> {
     const { Id, Names, State, Status, Created, Labels, Image } = listed
-    const name = Names.find((one) => one.lastIndexOf('/') === 0)?.slice(1) ?? Id
-    const isKept = isInQuarantine(name)
-    if (stopped.includes(State) && !isKept) return undefined
-    // Only a closer look tells whether a young container keeps ending, and the name of an image that has lost it.
-    const upMs = upMsIn(Status)
-    const isClear = State === 'running' && upMs > longestPauseMs && Labels[`${label}.image`] === Image
-    const one = isClear ? undefined : await inspect(Id, signal)
-    if (!isClear && one === undefined) return undefined
-    const startedMs = one === undefined ? Date.now() - upMs : Date.parse(one.State.StartedAt)
+    const name = Names.find((candidate) => candidate.lastIndexOf('/') === 0)?.slice(1) ?? Id
+    const hasQuarantineName = isInQuarantine(name)
+    if (stoppedStates.includes(State) && !hasQuarantineName) return undefined
+    // Only an inspection reveals whether a recently started container is crash-looping, and the name of an image that
+    // has lost its tag.
+    const upMs = parseUptimeMs(Status)
+    const isConclusive = State === 'running' && upMs > maxRestartBackoffMs && Labels[`${label}.image`] === Image
+    const details = isConclusive ? undefined : await inspect(Id, signal)
+    if (!isConclusive && details === undefined) return undefined
+    const startedMs = details === undefined ? Date.now() - upMs : Date.parse(details.State.StartedAt)
     const isFailing =
-      State === 'restarting' || (one !== undefined && one.RestartCount > 0 && Date.now() - startedMs < longestPauseMs)
+      State === 'restarting' ||
+      (details !== undefined && details.RestartCount > 0 && Date.now() - startedMs < maxRestartBackoffMs)
     const problem = isFailing ? 'keeps ending' : /\((unhealthy|Paused)\)/.exec(Status)?.[1]?.toLowerCase()
     const { [label]: of } = Labels
     return {
       id: name,
       bornMs: 1_000 * Created,
       ...(of !== undefined && { of }),
-      fields: { ...fieldsOf(Labels, one?.Config.Image ?? Image), ...(problem !== undefined && { problem }) },
+      fields: { ...fieldsOf(Labels, details?.Config.Image ?? Image), ...(problem !== undefined && { problem }) },
       activity: { seenMs: problem === undefined ? Date.now() : 0, ...(!isFailing && { movedMs: startedMs }) },
-      ...(isKept && one?.State.Running === false && { isQuarantined: true }),
+      ...(hasQuarantineName && details?.State.Running === false && { isQuarantined: true }),
     }
   }
 
-  /** The fields that count for a container. */
-  function ownOf({ problem: _problem, ...fields }: Fields): Fields {
-    return { ...(container !== undefined && fields), ...shownOf(fields) }
+  /** Returns the fields that apply to a container. */
+  function relevantFields({ problem: _problem, ...fields }: Fields): Fields {
+    return { ...(container !== undefined && fields), ...pickRuntimeFields(fields) }
   }
 
-  /** An earlier call may have made it. The name is the key. */
-  async function make(name: string, of: string, fields: Fields, signal: AbortSignal): Promise<void> {
-    const runtime = runtimeIn(fields)
+  /** Creates the container unless an earlier call has. The name serves as the idempotency key. */
+  async function createContainer(name: string, of: string, fields: Fields, signal: AbortSignal): Promise<void> {
+    const runtime = parseRuntime(fields)
     const { image, command, memory, cpus, volume } = runtime
-    const { Env = [], Labels, HostConfig, ...more } = container?.(of, ownOf(fields)) ?? {}
+    const { Env = [], Labels, HostConfig, ...more } = container?.(of, relevantFields(fields)) ?? {}
     const Image = (more['Image'] as string | undefined) ?? image
     if (Image === undefined) throw new NotDone(`docker: ${of} has no image`)
-    const variables = Object.entries(await environmentOf(of, runtime, rest)).map((one) => one.join('='))
+    const variables = Object.entries(await environmentOf(of, runtime, rest)).map((entry) => entry.join('='))
     const Mounts = [{ Type: 'volume', Source: nameOf(of), Target: volume, VolumeOptions: { Labels: { [label]: of } } }]
     const body = {
       ...(command !== undefined && { Cmd: command }),
       ...more,
       Image,
       Env: [...variables, ...Env],
-      Labels: { ...Labels, [label]: of, [`${label}.fields`]: JSON.stringify(ownOf(fields)), [`${label}.image`]: Image },
+      Labels: {
+        ...Labels,
+        [label]: of,
+        [`${label}.fields`]: JSON.stringify(relevantFields(fields)),
+        [`${label}.image`]: Image,
+      },
       HostConfig: {
         ...(memory !== undefined && { Memory: memory }),
         ...(cpus !== undefined && { NanoCpus: Math.round(cpus * 1e9) }),
         ...(volume !== undefined && { Mounts }),
-        // Docker refuses both at once.
+        // Docker rejects a restart policy together with `AutoRemove`.
         ...(HostConfig?.['AutoRemove'] !== true && { RestartPolicy: { Name: 'unless-stopped' } }),
         ...HostConfig,
       },
@@ -221,86 +236,93 @@ export function docker(options: DockerOptions = {}): Required<Omit<System, 'matc
     const create = (but: readonly number[]) =>
       engine.call('POST', `containers/create?name=${name}`, { signal, body, but })
     if ((await create([404, 409])).status !== 404) return
-    const path = `images/create?${parametersOf(Image)}`
-    const pulling = await engine.send('POST', path, { signal }, await loginFor(Image))
-    await untilPulled(Image, pulling, (says) => onProgress?.(of, says))
+    const path = `images/create?${pullQuery(Image)}`
+    const pulling = await engine.send('POST', path, { signal }, await registryAuthHeaders(Image))
+    await untilPulled(Image, pulling, (progress) => onProgress?.(of, progress))
     await create([409])
   }
 
-  /** With its anonymous volumes, which nothing can use any more. */
+  /** Removes a container with its anonymous volumes, which nothing else can use. */
   async function remove(name: string, signal: AbortSignal): Promise<void> {
     await engine.call('POST', `containers/${name}/stop`, { signal, but: [404] })
     const { status } = await engine.call('DELETE', `containers/${name}?v=true`, { signal, but: [404, 409] })
-    // With the option `AutoRemove`, Docker is removing it already.
+    // With `AutoRemove`, Docker is already removing it.
     if (status === 409) await engine.call('POST', `containers/${name}/wait?condition=removed`, { signal, but: [404] })
   }
 
   return {
     findAfterMs: 0,
-    async *list(given) {
-      for (const one of await engine.tagged<readonly ListedContainer[]>('containers/json?all=true&', given)) {
-        const found = await foundIn(one, given.signal)
-        if (found !== undefined) yield found
+    async *list(listOptions) {
+      for (const listed of await engine.tagged<readonly ListedContainer[]>('containers/json?all=true&', listOptions)) {
+        const resource = await toResource(listed, listOptions.signal)
+        if (resource !== undefined) yield resource
       }
     },
     async create(of, fields, { signal }) {
       const name = nameOf(of)
-      await make(name, of, fields, signal)
-      const made = await inspect(name, signal)
-      if (made?.Config.Labels?.[label] !== of) throw new Error(`docker: another container has the name ${name}`)
-      if (!made.State.Running && !isDeepStrictEqual(fieldsOf(made.Config.Labels, made.Config.Image), ownOf(fields))) {
-        // It was stopped, and something else is wanted since.
+      await createContainer(name, of, fields, signal)
+      const created = await inspect(name, signal)
+      if (created?.Config.Labels?.[label] !== of) throw new Error(`docker: another container has the name ${name}`)
+      if (
+        !created.State.Running &&
+        !isDeepStrictEqual(fieldsOf(created.Config.Labels, created.Config.Image), relevantFields(fields))
+      ) {
+        // The container is stopped, and the desired state has changed since it was created.
         await remove(name, signal)
-        await make(name, of, fields, signal)
+        await createContainer(name, of, fields, signal)
       }
       await engine.call('POST', `containers/${name}/start`, { signal })
-      const now = (await inspect(name, signal)) ?? made
-      return { id: name, of, fields: fieldsOf(now.Config.Labels, now.Config.Image) }
+      const current = (await inspect(name, signal)) ?? created
+      return { id: name, of, fields: fieldsOf(current.Config.Labels, current.Config.Image) }
     },
-    /** A container cannot be changed, so a new one takes its place. The old one goes when the new one is certain to exist. */
+    /** Replaces the container, since it cannot be modified. The old one is removed only once the new one exists. */
     async update({ id, of = '', fields: before }, fields, { signal }) {
       const next = `${id}.next`
       await remove(next, signal)
-      await make(next, of, { ...before, ...fields }, signal)
+      await createContainer(next, of, { ...before, ...fields }, signal)
       await remove(id, signal)
       await engine.call('POST', `containers/${next}/rename?name=${id}`, { signal })
       await engine.call('POST', `containers/${id}/start`, { signal })
     },
     remove: ({ id }, { signal }) => remove(id, signal),
     restart: ({ id }, { signal }) => engine.call('POST', `containers/${id}/restart`, { signal }),
-    /** The name is the mark, because labels cannot be changed. It comes first, or a stopped container would look like one that is gone. */
+    /**
+     * Marks the quarantine in the name, because labels are immutable. The rename comes before the stop, or the stopped
+     * container would appear to be gone.
+     */
     async quarantine({ id }, { signal }) {
-      const one = await inspect(id, signal)
-      if (one === undefined) return
-      if (one.HostConfig.AutoRemove === true) throw new NotDone(`docker: ${id} removes itself when it is stopped`)
-      await engine.call('POST', `containers/${one.Id}/update`, { signal, body: { RestartPolicy: { Name: 'no' } } })
-      const name = `${id}${quarantineMark}${one.Id.slice(0, 6)}`
-      if (!isInQuarantine(one.Name)) await engine.call('POST', `containers/${one.Id}/rename?name=${name}`, { signal })
-      await engine.call('POST', `containers/${one.Id}/stop`, { signal })
+      const details = await inspect(id, signal)
+      if (details === undefined) return
+      if (details.HostConfig.AutoRemove === true) throw new NotDone(`docker: ${id} removes itself when it is stopped`)
+      await engine.call('POST', `containers/${details.Id}/update`, { signal, body: { RestartPolicy: { Name: 'no' } } })
+      const name = `${id}${quarantineInfix}${details.Id.slice(0, 6)}`
+      if (!isInQuarantine(details.Name))
+        await engine.call('POST', `containers/${details.Id}/rename?name=${name}`, { signal })
+      await engine.call('POST', `containers/${details.Id}/stop`, { signal })
     },
     async logs({ id }, { lines, signal }) {
       const path = `containers/${id}/logs?stdout=true&stderr=true&tail=${lines}`
-      return lastLines(textIn((await engine.call('GET', path, { signal })).bytes), lines)
+      return lastLines(decodeLogStream((await engine.call('GET', path, { signal })).bytes), lines)
     },
   }
 }
 
 /**
- * The remains of agents whose containers are gone: volumes, and containers that a person has stopped. `is` says which. A volume can be
- * removed when no container has it any more.
+ * Adapter for what agents leave behind: volumes, and containers that an operator has stopped. The field `is` tells
+ * which. A volume can be removed once no container uses it.
  */
 export function dockerLeftovers(options: HostOptions = {}): System {
   const engine = new Engine(checkOptions(options, ['label', 'socket', 'url']))
   const tagOf = (labels: Labels | null) => ({ of: labels?.[engine.label] ?? '' })
   return {
     findAfterMs: 0,
-    async *list(given) {
-      const containers = await engine.tagged<readonly ListedContainer[]>('containers/json?all=true&', given)
+    async *list(listOptions) {
+      const containers = await engine.tagged<readonly ListedContainer[]>('containers/json?all=true&', listOptions)
       for (const { Id, Names, Labels, State, Created } of containers) {
-        if (!stopped.includes(State) || Names.some(isInQuarantine)) continue
+        if (!stoppedStates.includes(State) || Names.some(isInQuarantine)) continue
         yield { id: `containers/${Id}`, ...tagOf(Labels), bornMs: 1_000 * Created, fields: { is: 'container' } }
       }
-      const { Volumes } = await engine.tagged<{ readonly Volumes: readonly Volume[] | null }>('volumes?', given)
+      const { Volumes } = await engine.tagged<{ readonly Volumes: readonly Volume[] | null }>('volumes?', listOptions)
       for (const { Name, Labels, CreatedAt } of Volumes ?? []) {
         const bornMs = Date.parse(CreatedAt)
         yield { id: `volumes/${Name}`, ...tagOf(Labels), bornMs, fields: { is: 'volume' } }
@@ -310,7 +332,7 @@ export function dockerLeftovers(options: HostOptions = {}): System {
   }
 }
 
-const spans: Readonly<Record<string, number>> = {
+const unitMs: Readonly<Record<string, number>> = {
   second: 1_000,
   minute: 60_000,
   hour: 3_600_000,
@@ -320,20 +342,25 @@ const spans: Readonly<Record<string, number>> = {
   year: 31_536_000_000,
 }
 
-/** `Up About a minute`, `Up 5 hours (healthy)`. 0 if that is not told. */
-function upMsIn(status: string): number {
-  const [, count = '1', span = ''] = /^Up (?:About )?(?:an?|(\d+)) (\w+?)s?\b/.exec(status) ?? []
-  return Number(count) * (spans[span] ?? 0)
+/**
+ * Parses the uptime from a status such as `Up About a minute` or `Up 5 hours (healthy)`. Returns 0 if there is none.
+ */
+function parseUptimeMs(status: string): number {
+  const [, count = '1', unit = ''] = /^Up (?:About )?(?:an?|(\d+)) (\w+?)s?\b/.exec(status) ?? []
+  return Number(count) * (unitMs[unit] ?? 0)
 }
 
-/** Without a terminal, each piece of output comes with 8 bytes before it: its stream, and its length in the last four. */
-function textIn(bytes: Buffer): string {
-  const pieces: Buffer[] = []
+/**
+ * Decodes a log stream. Without a TTY, each chunk has an 8-byte header: the stream type, and the length in the last
+ * four bytes.
+ */
+function decodeLogStream(bytes: Buffer): string {
+  const chunks: Buffer[] = []
   let at = 0
   while (at + 8 <= bytes.length && bytes.readUInt32BE(at) >>> 24 <= 2 && (bytes.readUInt32BE(at) & 0xffffff) === 0) {
     const end = at + 8 + bytes.readUInt32BE(at + 4)
-    pieces.push(bytes.subarray(at + 8, end))
+    chunks.push(bytes.subarray(at + 8, end))
     at = end
   }
-  return Buffer.concat(at === 0 ? [bytes] : pieces).toString()
+  return Buffer.concat(at === 0 ? [bytes] : chunks).toString()
 }

@@ -1,5 +1,5 @@
-/** The processes of this host, as `ps` shows them. */
-import { outputOf } from './command.ts'
+/** Lists the processes of this host with `ps`. */
+import { commandOutput } from './command.ts'
 
 export interface HostProcess {
   readonly pid: number
@@ -14,28 +14,31 @@ const row = /^ *(\d+) +(\d+) +(\S+) +(\S+ \S+ +\d+ [\d:]+ \d+) (.*)$/
 
 export type HostProcesses = ReadonlyMap<number, HostProcess>
 
-let present: Promise<unknown> = Promise.resolve()
-let next: Promise<HostProcesses> | undefined
+let currentListing: Promise<unknown> = Promise.resolve()
+let nextListing: Promise<HostProcesses> | undefined
 
-/** Many agents may start at the same time. All that ask while one look is under way share the one after it. */
+/**
+ * Lists the host's processes. Many agents may start at once, so all callers that arrive during one listing share the
+ * next.
+ */
 export function hostProcesses(signal: AbortSignal): Promise<HostProcesses> {
   signal.throwIfAborted()
-  next ??= present.then(() => {
-    next = undefined
-    const look = lookAtHost()
-    present = look.catch(() => undefined)
-    return look
+  nextListing ??= currentListing.then(() => {
+    nextListing = undefined
+    const listing = runPs()
+    currentListing = listing.catch(() => undefined)
+    return listing
   })
-  return next
+  return nextListing
 }
 
-async function lookAtHost(): Promise<HostProcesses> {
+async function runPs(): Promise<HostProcesses> {
   const { signal } = new AbortController()
-  const text = await outputOf(['env', 'LC_ALL=C', 'TZ=UTC', 'ps', '-ax', '-ww', '-o', columns], signal)
+  const text = await commandOutput(['env', 'LC_ALL=C', 'TZ=UTC', 'ps', '-ax', '-ww', '-o', columns], signal)
   const processes = new Map<number, HostProcess>()
   for (const line of text.split('\n')) {
     const [, pid, parent, state = '', started, commandLine = ''] = row.exec(line) ?? []
-    // A zombie has ended. Only its parent has not noticed.
+    // A zombie has exited, and only waits to be reaped.
     if (pid === undefined || state.startsWith('Z')) continue
     const startedMs = Date.parse(`${started} UTC`)
     processes.set(Number(pid), { pid: Number(pid), parent: Number(parent), startedMs, commandLine })

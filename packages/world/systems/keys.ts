@@ -1,56 +1,68 @@
-/** The keys of a pool, as their provider sees them. See docs/reference/systems.md. */
+/** Adapters that observe the state of model API keys at their provider. See docs/reference/systems.md. */
 import { SkeinError } from '../../../src/base/errors.ts'
 import { checkOptions } from '../../../src/base/options.ts'
 import type { Fields } from '../../../src/base/value.ts'
 import type { System } from '../system.ts'
-import { errorIn } from './http.ts'
-import { lookAtAll } from './pool.ts'
+import { parseErrorBody } from './http.ts'
+import { observeEach } from './pool.ts'
 
 export interface KeyState {
-  /** `limited`: too many requests, or no money left. `refused`: the provider does not know the key, or has revoked it. */
+  /** `limited`: rate-limited or out of credit. `refused`: the key is unknown to the provider, or revoked. */
   readonly state: 'usable' | 'limited' | 'refused'
-  /** For `limited`: when it can be used again, if the provider says so. */
+  /** For `limited`: when the key becomes usable again, if the provider reports it. */
   readonly until?: Date
 }
 
 export interface KeysOptions {
-  /** The keys by their names. The names replicate, and the keys stay in this process. */
+  /** The keys by name. Only the names are replicated; the keys stay in this process. */
   readonly keys: Readonly<Record<string, string>>
-  /** The model whose limits count. Each look asks it for one token with each key: the list of models is not limited, and shows no limits. */
+  /**
+   * The model whose limits apply. Each observation requests one token from it with each key, because the model list is
+   * not rate-limited and so reveals no limits.
+   */
   readonly model?: string
-  /** The endpoint that has the model, like that of OpenAI: `https://api.openai.com/v1` by default. */
+  /** The OpenAI-compatible endpoint that serves the model: `https://api.openai.com/v1` by default. */
   readonly url?: string
   /**
-   * How many errors agents have reported lately for the key of this name. From the third on it counts as limited, whatever a single question
-   * with one token shows.
+   * Returns how many errors agents have recently reported for the named key. With three or more, the key counts as
+   * limited, regardless of what a one-token probe would show.
    */
   readonly errorsOf?: (name: string) => number | Promise<number>
-  /** Instead of a model: finds out about a key. An error says nothing about the key. */
+  /** A custom probe to use instead of `model`. If it throws, nothing is concluded about the key. */
   readonly probe?: (key: string, signal: AbortSignal) => Promise<KeyState>
 }
 
-/** A provider that answers more slowly says nothing about the key. A guess. */
+/** A probe that takes longer is inconclusive. Untuned. */
 const probeTimeoutMs = 15_000
 const minuteMs = 60_000
-/** One or two errors may have another cause. A guess. */
-const mostErrors = 3
+/** One or two errors may have another cause. Untuned. */
+const errorThreshold = 3
 
-/** Each key has `state` and `until`. Nothing about a key can be changed here: the record or a table follows what the provider says. */
+/**
+ * Creates a read-only adapter with one resource per key, with the fields `state` and `until`. The desired-state record
+ * or a table follows what the provider reports.
+ */
 export function keys(options: KeysOptions): System {
-  const { keys: all, model, errorsOf, ...rest } = checkOptions(options, ['keys', 'model', 'errorsOf', 'url', 'probe'])
-  const { url = 'https://api.openai.com/v1', probe = (key, signal) => askForToken({ url, model, key, signal }) } = rest
+  const {
+    keys: keysByName,
+    model,
+    errorsOf,
+    ...rest
+  } = checkOptions(options, ['keys', 'model', 'errorsOf', 'url', 'probe'])
+  const { url = 'https://api.openai.com/v1', probe = (key, signal) => probeWithOneToken({ url, model, key, signal }) } =
+    rest
   if (model === undefined && rest.probe === undefined) {
     throw new SkeinError('invalid_argument', 'keys: name the model whose limits count, or give a probe')
   }
   return {
     findAfterMs: 0,
 
-    list: (given) =>
-      lookAtAll(all, given, async (name, key) => {
-        const signal = AbortSignal.any([given.signal, AbortSignal.timeout(probeTimeoutMs)])
-        const isFailing = ((await errorsOf?.(name)) ?? 0) >= mostErrors
+    list: (listOptions) =>
+      observeEach(keysByName, listOptions, async (name, key) => {
+        const signal = AbortSignal.any([listOptions.signal, AbortSignal.timeout(probeTimeoutMs)])
+        const isFailing = ((await errorsOf?.(name)) ?? 0) >= errorThreshold
         const { state, until }: KeyState = isFailing ? { state: 'limited' } : await probe(key, signal)
-        // Whole minutes: otherwise each look would find another time, and write it down.
+        // Round up to whole minutes. Otherwise each observation would see a different time and record it.
         const end = until && new Date(Math.ceil(until.getTime() / minuteMs) * minuteMs).toISOString()
         return { id: name, of: name, fields: { state, until: end ?? null } }
       }),
@@ -59,41 +71,44 @@ export function keys(options: KeysOptions): System {
 
 export interface KeyPoolOptions extends KeysOptions {
   readonly pool: string
-  /** Instead of one model. The thing then has `models`, with the key for each model that has a usable one. */
+  /**
+   * Several models, instead of `model`. The resource then has the field `models`, which maps each model to a usable
+   * key, if it has one.
+   */
   readonly models?: readonly string[]
 }
 
 /**
- * One thing, called `pool`, with the name of the first key that is usable in `key`. A record or a table that follows it goes on to the next key
- * when one fails, and back when it works again.
+ * Creates an adapter with a single resource, whose id is `pool` and whose field `key` names the first usable key. A
+ * record or table that follows it fails over to the next key, and fails back when the earlier key recovers.
  */
 export function keyPool({ pool, models, ...options }: KeyPoolOptions): System {
-  const systems = (models ?? ['']).map(
+  const adapters = (models ?? ['']).map(
     (model) => [model, keys({ ...options, ...(models !== undefined && { model }) })] as const,
   )
   return {
     findAfterMs: 0,
 
     async *list({ signal }) {
-      const found: Record<string, string> = {}
-      for (const [model, system] of systems) {
-        for await (const { id, fields } of system.list({ signal }))
-          if (fields['state'] === 'usable') found[model] ??= id
+      const usableKeys: Record<string, string> = {}
+      for (const [model, adapter] of adapters) {
+        for await (const { id, fields } of adapter.list({ signal }))
+          if (fields['state'] === 'usable') usableKeys[model] ??= id
       }
-      const fields: Fields = models === undefined ? { key: found[''] ?? null } : { models: found }
+      const fields: Fields = models === undefined ? { key: usableKeys[''] ?? null } : { models: usableKeys }
       yield { id: pool, of: pool, fields }
     },
   }
 }
 
-interface Question {
+interface ProbeRequest {
   readonly url: string
   readonly model: string | undefined
   readonly key: string
   readonly signal: AbortSignal
 }
 
-async function askForToken({ url, model, key, signal }: Question): Promise<KeyState> {
+async function probeWithOneToken({ url, model, key, signal }: ProbeRequest): Promise<KeyState> {
   const response = await fetch(`${url}/chat/completions`, {
     method: 'POST',
     headers: { authorization: `Bearer ${key}`, 'content-type': 'application/json' },
@@ -101,11 +116,12 @@ async function askForToken({ url, model, key, signal }: Question): Promise<KeySt
     signal,
   })
   const { status, headers } = response
-  const answer = await response.text()
+  const body = await response.text()
   if (response.ok) return { state: 'usable' }
   if (status === 401 || status === 403) return { state: 'refused' }
-  // Some providers answer 402 when the money is spent.
-  if (status !== 402 && status !== 429) throw new Error(`the provider answers ${status}: ${errorIn(answer).message}`)
+  // Some providers respond with 402 when the credit is used up.
+  if (status !== 402 && status !== 429)
+    throw new Error(`the provider answers ${status}: ${parseErrorBody(body).message}`)
   const waitMs = 1_000 * Number(headers.get('retry-after') ?? 0)
   return { state: 'limited', ...(waitMs > 0 && { until: new Date(Date.now() + waitMs) }) }
 }

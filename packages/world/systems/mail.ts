@@ -1,9 +1,9 @@
-/** Letters by Resend. It recognises idempotency keys for a day, so a letter that is sent again arrives once. */
+/** Sends email through Resend, which honours idempotency keys for a day, so a retried email arrives once. */
 import { NotDone } from '../effect.ts'
 import { callJson } from './http.ts'
 
 export interface Letter {
-  /** The reason for it, such as `hello` or `goodbye`. */
+  /** The purpose of the email, such as `hello` or `goodbye`. */
   readonly about: string
   readonly to: string
   readonly subject: string
@@ -11,7 +11,10 @@ export interface Letter {
   readonly attachments?: readonly { readonly filename: string; readonly content: string }[]
 }
 
-/** Returns the name that the provider has for the letter. A `NotDone` that is `forGood`: it never takes this letter. */
+/**
+ * Sends an email and returns the provider's id for it. Throws a `NotDone` with `forGood` if the provider will never
+ * accept this email.
+ */
 export type SendLetter = (
   letter: Letter,
   attempt: { readonly idempotencyKey: string; readonly signal: AbortSignal },
@@ -35,7 +38,7 @@ export function resend({ key, from, url = 'https://api.resend.com' }: ResendOpti
     const json = { from, ...letter, ...(files.length > 0 && { attachments: files }) }
     const call = { method: 'POST', url: new URL('/emails', url), headers, json, signal, isRepeatable: true } as const
     return callJson('Resend', call).catch((error: Error) => {
-      // Others, such as a refused key, have nothing to do with this letter.
+      // Other errors, such as a rejected key, are not specific to this email.
       throw /: 4(?:00|22) /.test(error.message) ? new NotDone(error.message, { forGood: true }) : error
     }) as Promise<{ readonly id: string }>
   }

@@ -4,7 +4,7 @@ import { execFileSync, spawnSync } from 'node:child_process'
 import { test } from 'vitest'
 import { systemSuite } from '../../testing/index.ts'
 import { temporary } from '../../../test/support/service/http/server.test-kit.ts'
-import { openTofu, type OutsideState, type OutsideStates } from './opentofu.ts'
+import { openTofu, type InfrastructureState, type InfrastructureStore } from './opentofu.ts'
 
 const isHere = spawnSync('tofu', ['version']).status === 0
 
@@ -19,8 +19,8 @@ resource "terraform_data" "machine" {
 output "size" { value = terraform_data.machine.output }
 `
 
-function inMemory(): OutsideStates {
-  const all = new Map<string, OutsideState>()
+function inMemory(): InfrastructureStore {
+  const all = new Map<string, InfrastructureState>()
   return {
     ids: () => all.keys(),
     read: async (id) => all.get(id),

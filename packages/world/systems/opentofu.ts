@@ -1,6 +1,7 @@
 /**
- * Everything that OpenTofu can make. A module in its language says what an agent has outside, such as a machine with a name and a firewall. Each
- * wanted id has a state of its own. See docs/guide/agents-as-files.md.
+ * Resource adapter for any infrastructure that OpenTofu can provision. A module declares an agent's infrastructure,
+ * such as a machine with a name and a firewall. Each desired-state id has its own OpenTofu state. See
+ * docs/guide/agents-as-files.md.
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -13,47 +14,50 @@ import { isEqual, type Found } from '../../../src/tasks/drift/difference.ts'
 import { NotDone } from '../effect.ts'
 import type { ListOptions, RepairAttempt, System } from '../system.ts'
 import { hostProcesses, type HostProcess } from './host-processes.ts'
-import { lookAtAll } from './pool.ts'
+import { observeEach } from './pool.ts'
 
-/** The record of the things of one id. */
-export interface OutsideState {
-  /** The state file of OpenTofu, with secrets in it. */
+/** The stored state of one id's infrastructure. */
+export interface InfrastructureState {
+  /** The OpenTofu state file, which contains secrets. */
   readonly state: string
   readonly variables: Fields
-  /** An `apply` has begun, and not ended. So there may be things that the state does not have. */
+  /** Set while an `apply` has started but not finished, so there may be resources that the state does not list. */
   readonly begun?: 'create' | 'update' | null
-  readonly planned?: Planned
+  readonly planned?: PlanResult
 }
 
-export interface OutsideStates {
+export interface InfrastructureStore {
   ids(): Iterable<string>
-  read(id: string): Promise<OutsideState | undefined>
-  /** Keeps the parts that are not given. */
-  write(id: string, parts: Partial<OutsideState>): Promise<void>
+  read(id: string): Promise<InfrastructureState | undefined>
+  /** Writes the given fields, and preserves the others. */
+  write(id: string, parts: Partial<InfrastructureState>): Promise<void>
   remove(id: string): Promise<void>
-  /** Does the work unless another host works on the things of this id. */
+  /** Runs `work` unless another host is working on the resources of this id. */
   hold<T>(id: string, work: (signal: AbortSignal) => Promise<T>, signal: AbortSignal): Promise<T>
 }
 
 export interface OpenTofuOptions {
-  /** The folder of the module. It needs the variable `agent`. */
+  /** The directory of the module, which must declare the variable `agent`. */
   readonly module: string
-  /** For files of this host while something is changed. Only its owner can read them. */
+  /** A local directory for working files during a change, readable only by its owner. */
   readonly folder: string
-  readonly states: OutsideStates
-  /** The variables that are wanted now, or undefined if nothing is. By default those with which it was made. */
+  readonly states: InfrastructureStore
+  /**
+   * Returns the desired variables, or undefined if the id is no longer desired. Defaults to the variables with which it
+   * was created.
+   */
   readonly wanted?: (id: string) => Fields | undefined
   /** Settings and credentials of the providers. */
   readonly env?: Readonly<Record<string, string>>
 }
 
-/** The last plan. */
-interface Planned {
-  /** Changes when the module, the variables or the state do. */
+/** The result of the last plan. */
+interface PlanResult {
+  /** A digest of the module, the variables and the state. */
   readonly of: string
-  /** What would be changed, such as `update of aws_instance.machine`. */
+  /** The pending changes, such as `update of aws_instance.machine`. */
   readonly due: string | null
-  /** What would be destroyed, in words. */
+  /** A description of what would be destroyed. */
   readonly loss?: string
 }
 
@@ -63,23 +67,26 @@ interface Change {
   readonly importing?: { readonly id: string }
 }
 
-/** A line of `tofu -json`. */
-interface Line {
+/** One line of `tofu -json` output. */
+interface TofuMessage {
   readonly type?: string
   readonly diagnostic?: { readonly severity: string; readonly summary: string; readonly detail?: string }
   readonly change?: Change
 }
 
 /**
- * A plan costs seconds of processor time. So one look makes plans for this time, and for the other things the last plan counts. The next look goes on
- * with those. A guess: a tenth of the time between two looks.
+ * Time budget for planning in one observation, because a plan costs seconds of CPU time. The remaining ids reuse their
+ * last plan, and come first in the next observation. Untuned: a tenth of the sweep interval.
  */
-const plansMs = 30_000
+const planBudgetMs = 30_000
 const pollMs = 500
-/** An interrupted `apply` has this time to write down what it has made. A guess. */
-const endingMs = 60_000
+/** How long an interrupted `apply` may take to record what it has created. Untuned. */
+const applyGraceMs = 60_000
 
-/** A thing has its variables as fields, and `due`, which is null if it is as the module says. */
+/**
+ * Creates the adapter. A resource's fields are its variables and `due`, which is null if the infrastructure matches the
+ * module.
+ */
 export function openTofu(options: OpenTofuOptions): System {
   return new OpenTofu(options)
 }
@@ -90,11 +97,14 @@ class OpenTofu implements System {
   readonly #module: string
   readonly #folder: string
   readonly #env: NodeJS.ProcessEnv
-  /** By digest of the module: resolves when `tofu init` has run for it. */
+  /** By module digest: resolves when `tofu init` has run for that module. */
   readonly #inits = new Map<string, Promise<unknown>>()
   #planning: Promise<unknown> = Promise.resolve()
-  /** When the last plan for each id began. One that hangs does not come first again. */
-  readonly #begunMs = new Map<string, number>()
+  /**
+   * When the last plan for each id started. Ids are planned oldest first, so a plan that hangs does not come first
+   * again.
+   */
+  readonly #planStartedMs = new Map<string, number>()
 
   constructor(options: OpenTofuOptions) {
     this.#options = options
@@ -104,68 +114,69 @@ class OpenTofu implements System {
     this.#env = { ...process.env, TF_IN_AUTOMATION: '1', CHECKPOINT_DISABLE: '1', TF_DATA_DIR: data, ...options.env }
   }
 
-  async *list(asked: ListOptions): AsyncGenerator<Found> {
-    asked.signal.throwIfAborted()
+  async *list(listOptions: ListOptions): AsyncGenerator<Found> {
+    listOptions.signal.throwIfAborted()
     const { states, wanted } = this.#options
-    const known: Record<string, OutsideState> = {}
-    const ids = asked.only === undefined ? [...states.ids()] : [asked.only.of]
-    for (const id of ids.sort((a, b) => (this.#begunMs.get(a) ?? 0) - (this.#begunMs.get(b) ?? 0))) {
-      const one = await states.read(id)
-      // While it is wanted, the first `apply` is repeated until it ends.
-      if (one !== undefined && (one.begun !== 'create' || wanted?.(id) === undefined)) known[id] = one
+    const stored: Record<string, InfrastructureState> = {}
+    const ids = listOptions.only === undefined ? [...states.ids()] : [listOptions.only.of]
+    for (const id of ids.sort((a, b) => (this.#planStartedMs.get(a) ?? 0) - (this.#planStartedMs.get(b) ?? 0))) {
+      const state = await states.read(id)
+      // While the id is desired, an unfinished first `apply` is not listed, so that it is repeated until it completes.
+      if (state !== undefined && (state.begun !== 'create' || wanted?.(id) === undefined)) stored[id] = state
     }
-    const untilMs = Date.now() + plansMs
-    yield* lookAtAll(known, asked, async (id, { variables, ...one }) => {
-      const wish = wanted === undefined ? {} : wanted(id)
-      if (wish === undefined) {
-        const loss = `This destroys ${namesIn(one.state).join(' and ') || 'everything'} of ${id}. All data on it is lost`
+    const untilMs = Date.now() + planBudgetMs
+    yield* observeEach(stored, listOptions, async (id, { variables, ...record }) => {
+      const desired = wanted === undefined ? {} : wanted(id)
+      if (desired === undefined) {
+        const loss = `This destroys ${managedResourceNames(record.state).join(' and ') || 'everything'} of ${id}. All data on it is lost`
         return { id, of: id, fields: { ...variables, due: null }, loss }
       }
-      const now = { ...one, variables: { ...variables, ...wish } }
-      const { due, loss } = await this.#look(id, now, untilMs, asked.signal)
+      const target = { ...record, variables: { ...variables, ...desired } }
+      const { due, loss } = await this.#observe(id, target, untilMs, listOptions.signal)
       return { id, of: id, fields: { ...variables, due }, ...(loss !== undefined && { loss }) }
     })
   }
 
   async create(of: string, fields: Fields, { signal }: RepairAttempt): Promise<Found> {
-    await this.#options.states.hold(of, (held) => this.#change(of, fields, held), signal)
+    await this.#options.states.hold(of, (lockSignal) => this.#change(of, fields, lockSignal), signal)
     return { id: of, of, fields }
   }
 
   update({ id, loss }: Found, fields: Fields, { signal }: RepairAttempt): Promise<void> {
-    return this.#options.states.hold(id, (held) => this.#change(id, fields, held, loss), signal)
+    return this.#options.states.hold(id, (lockSignal) => this.#change(id, fields, lockSignal, loss), signal)
   }
 
   remove({ id }: Pick<Found, 'id'>, { signal }: RepairAttempt): Promise<void> {
-    return this.#options.states.hold(id, (held) => this.#destroy(id, held), signal)
+    return this.#options.states.hold(id, (lockSignal) => this.#destroy(id, lockSignal), signal)
   }
 
   async #destroy(id: string, signal: AbortSignal): Promise<void> {
     const { states } = this.#options
-    const known = await this.#recovered(id, signal)
-    if (known === undefined) return
-    // A module finds by their tags the things that are not in the state. Only then can they be destroyed.
-    if (known.begun) {
-      await this.#plan(this.#folderOf(id), id, known, signal)
-      await this.#apply(id, known, signal)
+    const stored = await this.#recoverState(id, signal)
+    if (stored === undefined) return
+    // Apply first, so that the module imports resources missing from the state by their tags. Only then can they be
+    // destroyed.
+    if (stored.begun) {
+      await this.#plan(this.#folderOf(id), id, stored, signal)
+      await this.#apply(id, stored, signal)
     }
-    const left = (await states.read(id)) ?? known
-    await this.#plan(this.#folderOf(id), id, left, signal, ['-destroy'])
-    await this.#apply(id, left, signal)
+    const remaining = (await states.read(id)) ?? stored
+    await this.#plan(this.#folderOf(id), id, remaining, signal, ['-destroy'])
+    await this.#apply(id, remaining, signal)
     await states.remove(id)
   }
 
-  /** `agreed`: the loss to which a person has agreed. */
-  async #change(id: string, fields: Fields, signal: AbortSignal, agreed?: string): Promise<void> {
+  /** Plans and applies a change. `approvedLoss` is the data loss that an operator has approved. */
+  async #change(id: string, fields: Fields, signal: AbortSignal, approvedLoss?: string): Promise<void> {
     const { states } = this.#options
-    const known = await this.#recovered(id, signal)
-    // A variable that is new has no value that could differ.
-    const { due: _, ...variables } = { ...known?.variables, ...this.#options.wanted?.(id), ...fields }
-    const begun = known === undefined ? 'create' : (known.begun ?? 'update')
-    const next = { state: '', ...known, variables, begun }
+    const stored = await this.#recoverState(id, signal)
+    // Include all desired variables: a new one has no previous value, so it is never reported as a difference.
+    const { due: _, ...variables } = { ...stored?.variables, ...this.#options.wanted?.(id), ...fields }
+    const begun = stored === undefined ? 'create' : (stored.begun ?? 'update')
+    const next = { state: '', ...stored, variables, begun }
     const { loss } = await this.#plan(this.#folderOf(id), id, next, signal)
-    if (loss !== undefined && loss !== agreed) {
-      // The next look finds the things that are there already, and what would be lost, so that a person is asked.
+    if (loss !== undefined && loss !== approvedLoss) {
+      // The next observation then finds the existing resources and the potential loss, and escalates.
       if (begun === 'create') await states.write(id, { ...next, begun: null })
       return
     }
@@ -173,74 +184,78 @@ class OpenTofu implements System {
     await this.#apply(id, next, signal)
   }
 
-  /** Carries out the last plan of these things. */
-  async #apply(id: string, { variables }: OutsideState, signal: AbortSignal): Promise<void> {
+  /** Applies the last plan for this id. */
+  async #apply(id: string, { variables }: InfrastructureState, signal: AbortSignal): Promise<void> {
     const folder = this.#folderOf(id)
     try {
       await this.#tofu(folder, ['apply', join(folder, 'plan')], signal)
     } finally {
-      // The state also has what was made before an error.
-      await this.#recovered(id, new AbortController().signal)
+      // Save the state even after an error, since it lists what was created up to then.
+      await this.#recoverState(id, new AbortController().signal)
     }
     await this.#options.states.write(id, { variables, begun: null })
   }
 
-  /** Returns what is on record, with the state that a program of OpenTofu on this host has left. It goes on if Skein is killed. */
-  async #recovered(id: string, signal: AbortSignal): Promise<OutsideState | undefined> {
+  /**
+   * Returns the stored state, updated with any newer state that a local OpenTofu process left behind. Waits for that
+   * process first, since it keeps running if Skein is killed.
+   */
+  async #recoverState(id: string, signal: AbortSignal): Promise<InfrastructureState | undefined> {
     const { states } = this.#options
     const folder = this.#folderOf(id)
-    const isOfIt = ({ commandLine }: HostProcess): boolean => commandLine.includes(`-state=${folder}/`)
-    while ([...(await hostProcesses(signal)).values()].some(isOfIt)) await sleep(pollMs, signal)
-    const known = await states.read(id)
+    const usesState = ({ commandLine }: HostProcess): boolean => commandLine.includes(`-state=${folder}/`)
+    while ([...(await hostProcesses(signal)).values()].some(usesState)) await sleep(pollMs, signal)
+    const stored = await states.read(id)
     const state = await readFile(join(folder, 'state'), 'utf8').catch(() => '')
-    if (known !== undefined && serialOf(state) > serialOf(known.state)) await states.write(id, { state })
+    if (stored !== undefined && serialOf(state) > serialOf(stored.state)) await states.write(id, { state })
     await rm(folder, { recursive: true, force: true })
-    return known && { ...known, ...(await states.read(id)) }
+    return stored && { ...stored, ...(await states.read(id)) }
   }
 
-  async #look(id: string, now: OutsideState, untilMs: number, signal: AbortSignal): Promise<Planned> {
-    const of = digestOf([await this.#ready(signal), now.variables, now.state])
+  async #observe(id: string, target: InfrastructureState, untilMs: number, signal: AbortSignal): Promise<PlanResult> {
+    const of = digestOf([await this.#initModule(signal), target.variables, target.state])
     const folder = join(this.#folder, '.look')
-    const planning = this.#planning.then(async (): Promise<Planned> => {
+    const planning = this.#planning.then(async (): Promise<PlanResult> => {
       signal.throwIfAborted()
       if (Date.now() > untilMs) {
-        if (now.planned?.of === of) return now.planned
+        if (target.planned?.of === of) return target.planned
         throw new Error('others are planned first')
       }
-      this.#begunMs.set(id, Date.now())
+      this.#planStartedMs.set(id, Date.now())
       try {
-        return { of, ...(await this.#plan(folder, id, now, signal, ['-lock=false'])) }
+        return { of, ...(await this.#plan(folder, id, target, signal, ['-lock=false'])) }
       } finally {
-        // It has secrets.
+        // The directory contains secrets.
         await rm(folder, { recursive: true, force: true })
       }
     })
     this.#planning = planning.catch(() => undefined)
     const planned = await planning
-    if (!isEqual({ ...planned }, now.planned && { ...now.planned })) await this.#options.states.write(id, { planned })
+    if (!isEqual({ ...planned }, target.planned && { ...target.planned }))
+      await this.#options.states.write(id, { planned })
     return planned
   }
 
   async #plan(
     folder: string,
     id: string,
-    { state, variables }: OutsideState,
+    { state, variables }: InfrastructureState,
     signal: AbortSignal,
-    more: readonly string[] = [],
-  ): Promise<Pick<Planned, 'due' | 'loss'>> {
-    await this.#ready(signal)
+    extraArgs: readonly string[] = [],
+  ): Promise<Pick<PlanResult, 'due' | 'loss'>> {
+    await this.#initModule(signal)
     await rm(folder, { recursive: true, force: true })
     await mkdir(folder, { recursive: true, mode: 0o700 })
     if (state !== '') await writeFile(join(folder, 'state'), state)
-    const given = Object.entries(variables).filter(([, value]) => value !== null)
+    const definedVariables = Object.entries(variables).filter(([, value]) => value !== null)
     const file = join(folder, 'variables.tfvars.json')
-    await writeFile(file, JSON.stringify({ ...Object.fromEntries(given), agent: id }))
+    await writeFile(file, JSON.stringify({ ...Object.fromEntries(definedVariables), agent: id }))
     const lines = await this.#tofu(
       folder,
-      ['plan', `-var-file=${file}`, `-out=${join(folder, 'plan')}`, ...more],
+      ['plan', `-var-file=${file}`, `-out=${join(folder, 'plan')}`, ...extraArgs],
       signal,
     )
-    // `resource_drift` also names things that the provider only describes in another way.
+    // Ignore `resource_drift`, which also includes resources that the provider merely describes differently.
     const changes = lines.flatMap(({ type, change }) =>
       type === 'planned_change' && change !== undefined ? [change] : [],
     )
@@ -249,10 +264,10 @@ class OpenTofu implements System {
     return { due: texts.join(', ') || null, ...(loss !== undefined && { loss }) }
   }
 
-  /** Prepares the module, and returns its digest. */
-  async #ready(signal: AbortSignal): Promise<string> {
+  /** Initializes the module if necessary, and returns its digest. */
+  async #initModule(signal: AbortSignal): Promise<string> {
     const entries = await readdir(this.#module, { recursive: true, withFileTypes: true })
-    const files = entries.filter((one) => one.isFile() && !one.name.startsWith('.'))
+    const files = entries.filter((entry) => entry.isFile() && !entry.name.startsWith('.'))
     const paths = files.map(({ parentPath, name }) => join(parentPath, name)).sort()
     const digest = digestOf(await Promise.all(paths.map((path) => readFile(path, 'utf8'))))
     let init = this.#inits.get(digest)
@@ -266,22 +281,26 @@ class OpenTofu implements System {
     return digest
   }
 
-  /** Runs the program, and returns its lines. */
-  async #tofu(folder: string, [verb = '', ...args]: readonly string[], signal: AbortSignal): Promise<readonly Line[]> {
+  /** Runs `tofu` and returns its parsed output. */
+  async #tofu(
+    folder: string,
+    [subcommand = '', ...args]: readonly string[],
+    signal: AbortSignal,
+  ): Promise<readonly TofuMessage[]> {
     signal.throwIfAborted()
-    const state = verb === 'init' ? [] : [`-state=${join(folder, 'state')}`]
-    const words = [`-chdir=${this.#module}`, verb, '-json', '-input=false', ...state, ...args]
-    // A pipe would end it together with this program, and it writes its state at the end.
+    const state = subcommand === 'init' ? [] : [`-state=${join(folder, 'state')}`]
+    const argv = [`-chdir=${this.#module}`, subcommand, '-json', '-input=false', ...state, ...args]
+    // Log to a file. With a pipe, `tofu` would die with this process, before it writes its state at the end.
     const log = await open(join(folder, 'log'), 'w')
     try {
-      const child = spawn('tofu', words, { env: this.#env, detached: true, stdio: ['ignore', log.fd, log.fd] })
+      const child = spawn('tofu', argv, { env: this.#env, detached: true, stdio: ['ignore', log.fd, log.fd] })
       let killing: NodeJS.Timeout | undefined
       const stop = (): void => {
         const { pid } = child
         if (pid === undefined) return
         child.kill('SIGINT')
-        // It waits for its providers, and those may hang.
-        killing = setTimeout(() => process.kill(-pid, 'SIGKILL'), verb === 'apply' ? endingMs : pollMs)
+        // `tofu` waits for its providers, which may hang.
+        killing = setTimeout(() => process.kill(-pid, 'SIGKILL'), subcommand === 'apply' ? applyGraceMs : pollMs)
       }
       signal.addEventListener('abort', stop, { once: true })
       const [code] = (await once(child, 'close').catch((error: unknown) => {
@@ -291,10 +310,10 @@ class OpenTofu implements System {
       clearTimeout(killing)
       signal.throwIfAborted()
       const text = await readFile(join(folder, 'log'), 'utf8')
-      const lines = text.split('\n').flatMap((line) => (line.startsWith('{') ? [JSON.parse(line) as Line] : []))
+      const lines = text.split('\n').flatMap((line) => (line.startsWith('{') ? [JSON.parse(line) as TofuMessage] : []))
       if (code === 0) return lines
-      const errors = lines.flatMap(({ diagnostic: one }) =>
-        one?.severity === 'error' ? [`${one.summary}: ${one.detail ?? ''}`] : [],
+      const errors = lines.flatMap(({ diagnostic }) =>
+        diagnostic?.severity === 'error' ? [`${diagnostic.summary}: ${diagnostic.detail ?? ''}`] : [],
       )
       throw new Error(errors.join('; ').replaceAll(/\s+/g, ' ') || text.slice(-500))
     } finally {
@@ -308,8 +327,8 @@ class OpenTofu implements System {
   }
 }
 
-/** The names of the things that a state has made. */
-function namesIn(state: string): readonly string[] {
+/** Returns the names of the managed resources in a state. */
+function managedResourceNames(state: string): readonly string[] {
   const { resources = [] } = JSON.parse(state || '{}') as {
     readonly resources?: readonly { readonly mode: string; readonly name: string }[]
   }
@@ -320,17 +339,17 @@ function serialOf(state: string): number {
   try {
     return (JSON.parse(state) as { readonly serial: number }).serial
   } catch {
-    // A program that was killed leaves an empty file.
+    // A killed process leaves an empty file.
     return -1
   }
 }
 
-/** Undefined if nothing is lost. */
+/** Describes the data that the changes would destroy, or returns undefined if there is none. */
 function lossOf(id: string, changes: readonly Change[]): string | undefined {
   const verbs = { replace: 'replaces', delete: 'destroys' } as const
   const parts = Object.entries(verbs).flatMap(([action, verb]) => {
-    const things = changes.filter((one) => one.action === action)
-    const names = things.map(({ resource, importing }) => {
+    const matching = changes.filter((change) => change.action === action)
+    const names = matching.map(({ resource, importing }) => {
       const name = resource.addr.split('.').at(-1) ?? ''
       return `the ${name}${importing === undefined ? '' : ` ${importing.id}, which was there before,`}`
     })

@@ -1,4 +1,4 @@
-/** Processes that no program keeps. They are found by files with their ids, or by their command lines. */
+/** Process managers for processes without a supervisor, which are found by PID file or by command line. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdir, readFile, readdir, stat } from 'node:fs/promises'
@@ -6,38 +6,38 @@ import { dirname } from 'node:path'
 import { sleep } from '../../../src/base/waiting/timers.ts'
 import { NotDone } from '../effect.ts'
 import { hostProcesses, type HostProcess } from './host-processes.ts'
-import { isMarked, markVariable, type ProcessKeeper, type Kept } from './process-keeper.ts'
+import { isMarked, markerVariable, type ProcessManager, type ManagedProcess } from './process-keeper.ts'
 
-/** A program gets this time to end by itself, as with `docker stop`. */
-const endMs = 10_000
+/** Grace period for a process to exit after a signal, as with `docker stop`. */
+const stopTimeoutMs = 10_000
 const pollMs = 100
-/** The clock may be set between the start of a process and the writing of its file. A guess. */
-const clockMs = 60_000
+/** Tolerance for a clock adjustment between the start of a process and the write of its PID file. Untuned. */
+const clockToleranceMs = 60_000
 
-export function byCommand(): ProcessKeeper {
+export function byCommand(): ProcessManager {
   return {
     async list([before, after], all) {
-      const nameIn = ({ commandLine }: HostProcess): string | undefined => {
+      const nameOf = ({ commandLine }: HostProcess): string | undefined => {
         const from = commandLine.indexOf(before)
         const rest = commandLine.slice(from + before.length)
         const id = rest.slice(0, after === '' ? rest.search(/\s|$/) : rest.indexOf(after))
         return from === -1 || !rest.startsWith(id + after) || /\s/.test(id) ? undefined : before + id + after
       }
-      const found = [...all.values()].flatMap((process) => {
-        const name = nameIn(process)
+      const matches = [...all.values()].flatMap((process) => {
+        const name = nameOf(process)
         const parent = all.get(process.parent)
-        // A shell has the command line of the program that it runs.
-        const isChild = parent !== undefined && nameIn(parent) === name
+        // A shell and the program that it runs have the same command line.
+        const isChild = parent !== undefined && nameOf(parent) === name
         return name === undefined || isChild ? [] : [{ name, pid: process.pid }]
       })
-      return Promise.all(found.map(async (one) => ({ ...one, isOurs: await isMarked(one.pid, one.name) })))
+      return Promise.all(matches.map(async (match) => ({ ...match, isOurs: await isMarked(match.pid, match.name) })))
     },
-    start: (name, command) => begin(name, command),
-    stop: (_name, pid, signal) => end(pid, signal),
+    start: (name, command) => spawnDetached(name, command),
+    stop: (_name, pid, signal) => terminate(pid, signal),
   }
 }
 
-export function byPidFile(): ProcessKeeper {
+export function byPidFile(): ProcessManager {
   return {
     spelling: {
       write(id) {
@@ -51,25 +51,25 @@ export function byPidFile(): ProcessKeeper {
       // The star may stand for a folder: /srv/agents/*/agent.pid
       const below = after.includes('/') ? after.slice(after.indexOf('/')) : ''
       const names = ((await unlessAbsent(readdir(folder))) ?? []).map((entry) => `${folder}/${entry}${below}`)
-      const found: Kept[] = []
-      for (const name of names.filter((one) => one.startsWith(before) && one.endsWith(after))) {
+      const matches: ManagedProcess[] = []
+      for (const name of names.filter((candidate) => candidate.startsWith(before) && candidate.endsWith(after))) {
         signal.throwIfAborted()
         const pid = Number(await unlessAbsent(readFile(name, 'utf8')))
         const wroteMs = (await unlessAbsent(stat(name)))?.mtimeMs ?? 0
-        // The process may have ended, and another one may have its number now, above all after a start of the host.
+        // The process may have exited and its PID been reused, especially after a reboot.
         const { startedMs = Infinity } = all.get(pid) ?? {}
-        if (startedMs < wroteMs + clockMs && wroteMs > (all.get(1)?.startedMs ?? 0)) {
-          found.push({ name, pid, isOurs: await isMarked(pid, name) })
+        if (startedMs < wroteMs + clockToleranceMs && wroteMs > (all.get(1)?.startedMs ?? 0)) {
+          matches.push({ name, pid, isOurs: await isMarked(pid, name) })
         }
       }
-      return found
+      return matches
     },
-    /** The script writes the file. */
+    /** The launcher script writes the PID file. */
     async start(name, command) {
       await mkdir(dirname(name), { recursive: true })
-      await begin(name, command)
+      await spawnDetached(name, command)
     },
-    stop: (_name, pid, signal) => end(pid, signal),
+    stop: (_name, pid, signal) => terminate(pid, signal),
   }
 }
 
@@ -83,20 +83,20 @@ async function unlessAbsent<T>(reading: Promise<T>): Promise<T | undefined> {
   }
 }
 
-/** Starts a program that outlives this one. */
-async function begin(name: string, [file = '', ...args]: readonly string[]): Promise<void> {
-  const env = { ...process.env, [markVariable]: name }
+/** Starts a detached process that outlives this one. */
+async function spawnDetached(name: string, [file = '', ...args]: readonly string[]): Promise<void> {
+  const env = { ...process.env, [markerVariable]: name }
   const child = spawn(file, args, { detached: true, stdio: 'ignore', env })
   await once(child, 'spawn')
   child.unref()
 }
 
-async function end(pid: number, signal: AbortSignal): Promise<void> {
+async function terminate(pid: number, signal: AbortSignal): Promise<void> {
   for (const kill of ['SIGTERM', 'SIGKILL'] as const) {
-    send(pid, kill)
-    // A suspended process gets the signal when it goes on.
-    send(pid, 'SIGCONT')
-    for (let waitedMs = 0; waitedMs < endMs; waitedMs += pollMs) {
+    sendSignal(pid, kill)
+    // A suspended process receives the signal only once it is resumed.
+    sendSignal(pid, 'SIGCONT')
+    for (let waitedMs = 0; waitedMs < stopTimeoutMs; waitedMs += pollMs) {
       if (!(await hostProcesses(signal)).has(pid)) return
       await sleep(pollMs, signal)
     }
@@ -104,8 +104,11 @@ async function end(pid: number, signal: AbortSignal): Promise<void> {
   throw new Error(`process ${pid} does not end`)
 }
 
-/** With the tools that it has started, if it leads a group. A group of 1 would be everything. */
-function send(pid: number, kill: NodeJS.Signals): void {
+/**
+ * Signals the process group if the process leads one, to include its children, and otherwise the process alone. PID 1
+ * is never used as a group, because -1 addresses all processes.
+ */
+function sendSignal(pid: number, kill: NodeJS.Signals): void {
   for (const to of pid > 1 ? [-pid, pid] : [pid]) {
     try {
       return void process.kill(to, kill)

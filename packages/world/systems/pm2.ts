@@ -1,57 +1,58 @@
-/** Processes that PM2 keeps. */
+/** Process manager backed by PM2. */
 import { NotDone } from '../effect.ts'
-import { outputOf } from './command.ts'
-import { markVariable, type ProcessKeeper, type Kept } from './process-keeper.ts'
+import { commandOutput } from './command.ts'
+import { markerVariable, type ProcessManager, type ManagedProcess } from './process-keeper.ts'
 
-interface Known {
+interface Pm2Process {
   readonly name: string
   readonly pid: number
   readonly pm2_env?: Readonly<Record<string, unknown>>
 }
 
-export function byPm2(call: readonly string[] = ['pm2']): ProcessKeeper {
+export function byPm2(call: readonly string[] = ['pm2']): ProcessManager {
   let daemon: Promise<unknown> | undefined
-  /** Starts the daemon of PM2 first: when two calls meet while it is not up, one of them never ends. */
+  /** Runs a PM2 command. Starts the daemon first, because if two calls race while it is down, one of them hangs. */
   const run = async (args: readonly string[], signal: AbortSignal, before: readonly string[] = []): Promise<string> => {
-    daemon ??= outputOf([...call, 'ping'], new AbortController().signal)
+    daemon ??= commandOutput([...call, 'ping'], new AbortController().signal)
     try {
       await daemon
-      return await outputOf([...before, ...call, ...args], signal)
+      return await commandOutput([...before, ...call, ...args], signal)
     } catch (error) {
       daemon = undefined
       throw error
     }
   }
-  /** By name. Each call of PM2 takes up to a second, and a look comes before each start and stop. */
-  let known = new Map<string, Kept>()
-  const list = async (signal: AbortSignal): Promise<readonly Kept[]> => {
-    // Other lines tell that PM2 has been started or is out of date.
+  /** The last listing, by name. Each PM2 call takes up to a second, and a listing precedes every start and stop. */
+  let lastListing = new Map<string, ManagedProcess>()
+  const list = async (signal: AbortSignal): Promise<readonly ManagedProcess[]> => {
+    // Skip other lines, which announce that PM2 was started or is out of date.
     const lines = (await run(['jlist'], signal)).split('\n')
-    const all = JSON.parse(lines.findLast((line) => /^\[(\{|\]$)/.test(line)) ?? '') as Known[]
-    const kept = all.map(({ name, pid, pm2_env: settings }) => ({
+    const entries = JSON.parse(lines.findLast((line) => /^\[(\{|\]$)/.test(line)) ?? '') as Pm2Process[]
+    const managed = entries.map(({ name, pid, pm2_env: settings }) => ({
       name,
       pid,
-      isOurs: settings?.[markVariable] === name,
+      isOurs: settings?.[markerVariable] === name,
     }))
-    known = new Map(kept.map((one) => [one.name, one]))
-    return kept
+    lastListing = new Map(managed.map((entry) => [entry.name, entry]))
+    return managed
   }
-  /** PM2 forgets its processes that Skein has started, and keeps those of people. */
+  /** Deletes a process from PM2 if Skein started it. A process that an operator created is only stopped. */
   const stop = async (name: string, signal: AbortSignal): Promise<void> => {
-    await run([known.get(name)?.isOurs === true ? 'delete' : 'stop', name], signal)
-    known.delete(name)
+    await run([lastListing.get(name)?.isOurs === true ? 'delete' : 'stop', name], signal)
+    lastListing.delete(name)
   }
   return {
     hasCommands: true,
     list: (_around, _all, signal) => list(signal),
     async start(name, [file, ...args], signal) {
       if (file === undefined) return run(['restart', name], signal)
-      if (known.get(name)?.isOurs === false) throw new NotDone(`PM2 has another process ${name}, which a person made`)
-      // It has ended.
-      if (known.has(name)) await stop(name, signal)
+      if (lastListing.get(name)?.isOurs === false)
+        throw new NotDone(`PM2 has another process ${name}, which a person made`)
+      // Remove the entry of a process that has exited.
+      if (lastListing.has(name)) await stop(name, signal)
       const start = ['start', file, '--interpreter', 'none', '--name', name, '--', ...args]
-      // PM2 keeps the variables of its caller with the process, also after restarts.
-      return run(start, signal, ['env', `${markVariable}=${name}`])
+      // PM2 stores its caller's environment with the process, and keeps it across restarts.
+      return run(start, signal, ['env', `${markerVariable}=${name}`])
     },
     stop: (name, _pid, signal) => stop(name, signal),
     logs: (name, lines, signal) => run(['logs', name, '--nostream', '--raw', '--lines', `${lines}`], signal),

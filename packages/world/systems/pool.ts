@@ -1,27 +1,29 @@
-/** Things that a program names itself and looks at one by one, such as its keys and its bots. */
+/**
+ * Lists resources that the application names itself and that must be observed individually, such as its keys and bots.
+ */
 import type { Found } from '../../../src/tasks/drift/difference.ts'
-import { PartlyUnseen, errorText } from '../effect.ts'
+import { PartialListError, errorText } from '../effect.ts'
 import type { ListOptions } from '../system.ts'
 
-/** Requests that a provider gets at once. A guess: far below the limits of all that are known. */
-const mostAtOnce = 8
+/** Maximum concurrent requests to a provider. Untuned: far below the limits of all known providers. */
+const maxConcurrency = 8
 
-/** Looks at several of them at once. It yields those that could be looked at, and then fails if there were others. */
-export async function* lookAtAll<T>(
-  all: Readonly<Record<string, T>>,
+/** Observes the resources in concurrent batches. Yields those that could be observed, then throws if any could not. */
+export async function* observeEach<T>(
+  items: Readonly<Record<string, T>>,
   { signal, only }: ListOptions,
-  look: (name: string, one: T) => Promise<Found>,
+  observe: (name: string, item: T) => Promise<Found>,
 ): AsyncGenerator<Found> {
   signal.throwIfAborted()
-  const names = Object.keys(all).filter((name) => only === undefined || name === only.of)
-  const looks: PromiseSettledResult<Found>[] = []
-  for (let from = 0; from < names.length; from += mostAtOnce) {
-    const some = names.slice(from, from + mostAtOnce)
-    looks.push(...(await Promise.allSettled(some.map((name) => look(name, all[name] as T)))))
+  const names = Object.keys(items).filter((name) => only === undefined || name === only.of)
+  const results: PromiseSettledResult<Found>[] = []
+  for (let from = 0; from < names.length; from += maxConcurrency) {
+    const batch = names.slice(from, from + maxConcurrency)
+    results.push(...(await Promise.allSettled(batch.map((name) => observe(name, items[name] as T)))))
   }
-  for (const one of looks) if (one.status === 'fulfilled') yield one.value
-  const problems = looks.flatMap((one, at): (readonly [string, string])[] =>
-    one.status === 'rejected' ? [[names[at] ?? '', errorText(one.reason)]] : [],
+  for (const result of results) if (result.status === 'fulfilled') yield result.value
+  const problems = results.flatMap((result, at): (readonly [string, string])[] =>
+    result.status === 'rejected' ? [[names[at] ?? '', errorText(result.reason)]] : [],
   )
-  if (problems.length > 0) throw new PartlyUnseen(Object.fromEntries(problems) as Readonly<Record<string, string>>)
+  if (problems.length > 0) throw new PartialListError(Object.fromEntries(problems) as Readonly<Record<string, string>>)
 }

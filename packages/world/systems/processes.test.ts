@@ -8,7 +8,7 @@ import { openNode } from '../../../src/node/open/open.ts'
 import { openWorld } from '../index.ts'
 import { systemSuite, type SystemUnderTest } from '../../testing/system-suite.ts'
 import type { RepairAttempt, System } from '../system.ts'
-import { outputOf } from './command.ts'
+import { commandOutput } from './command.ts'
 import { idle, standIn } from '../../../test/support/systems/keeper.test-kit.ts'
 import { processes, type ProcessOptions } from './processes.ts'
 import { pm2 as realPm2, userSystemd } from '../../../test/support/systems/real.test-kit.ts'
@@ -227,14 +227,14 @@ test('a person has the name by now: their process is not stopped', async () => {
 
 test('the daemon of PM2 is started before two looks meet, of which one would never end', async ({ skip }) => {
   if (typeof pm2 === 'string') return skip(pm2)
-  await outputOf([...pm2.call, 'kill'], attempt.signal)
+  await commandOutput([...pm2.call, 'kill'], attempt.signal)
   const system = processes({ by: 'pm2', call: pm2.call, ...scripts })
   expect(await Promise.all([all(system), all(system)])).toEqual([[], []])
 })
 
 test('a command that does not end is given up', async () => {
   const { signal } = new AbortController()
-  await expect(outputOf(['sleep', '60'], signal, 50)).rejects.toThrow('sleep 60 did not end within 0.05 s')
+  await expect(commandOutput(['sleep', '60'], signal, 50)).rejects.toThrow('sleep 60 did not end within 0.05 s')
 })
 
 test('a reconciler starts a process that is wanted, again when it is killed, and stops it', async () => {

@@ -1,4 +1,7 @@
-/** Things of any service that lists, makes and changes them as JSON, such as the contacts of a CRM. See docs/reference/systems.md. */
+/**
+ * Resource adapter for any JSON REST service that lists, creates and updates resources, such as the contacts of a CRM.
+ * See docs/reference/systems.md.
+ */
 import { checkOptions } from '../../../src/base/options.ts'
 import { valueText } from '../../../src/base/readable.ts'
 import type { Fields } from '../../../src/base/value.ts'
@@ -8,58 +11,62 @@ import type { ListOptions, System } from '../system.ts'
 import { callJson, type HttpRequest } from './http.ts'
 
 export interface RestOptions {
-  /** `GET` lists the things there, and `POST` makes one. Each has an address below it. */
+  /** The collection URL: `GET` lists the resources and `POST` creates one. Each resource has a URL below it. */
   readonly url: string
-  /** The field that holds the wanted id. Things without it belong to others. */
+  /** The field that holds the desired-state id. Resources without it are not managed. */
   readonly tag: string
-  /** Of each request, such as `authorization`. */
+  /** Headers for every request, such as `authorization`. */
   readonly headers?: Readonly<Record<string, string>>
-  /** The field of an answer that has the list: by default the answer is the list. */
+  /** The response field that holds the list. By default the response itself is the list. */
   readonly list?: string
-  /** The field of an answer that has the address of the next page. */
+  /** The response field that holds the URL of the next page. */
   readonly next?: string
-  /** The field that has the others, such as `properties`: by default they are beside the id. */
+  /** The field in which the other fields are nested, such as `properties`. By default they are next to the id. */
   readonly fields?: string
-  /** A field such as `mail`: a thing without a tag that has the wanted value there is not made again. A person is asked whether it is the same. */
+  /**
+   * An identifying field such as `mail`. If an untagged resource has the desired value there, no new one is created; an
+   * operator is asked whether it is the same.
+   */
   readonly match?: string
 }
 
-const names = ['url', 'tag', 'headers', 'list', 'next', 'fields', 'match'] as const
+const optionNames = ['url', 'tag', 'headers', 'list', 'next', 'fields', 'match'] as const
 
 export function rest(
   options: RestOptions,
 ): Required<Pick<System, 'list' | 'create' | 'update' | 'remove'>> & Pick<System, 'match'> {
-  const { url, tag, headers = {}, list, next, fields: place, match } = checkOptions(options, names)
+  const { url, tag, headers = {}, list, next, fields: container, match } = checkOptions(options, optionNames)
   const call = (request: Partial<HttpRequest> & Pick<HttpRequest, 'signal'>): Promise<unknown> =>
     callJson(new URL(url).host, { url, headers, ...request })
-  const wrapped = (fields: Fields): Fields => (place === undefined ? fields : { [place]: fields })
-  const foundIn = (value: unknown): Found => {
+  const wrapped = (fields: Fields): Fields => (container === undefined ? fields : { [container]: fields })
+  const parseResource = (value: unknown): Found => {
     const { id, ...others } = fieldsIn(value)
-    const { [tag]: of, ...fields } = place === undefined ? others : fieldsIn(others[place])
+    const { [tag]: of, ...fields } = container === undefined ? others : fieldsIn(others[container])
     return { id: valueText(id), ...(typeof of === 'string' && of !== '' && { of }), fields }
   }
 
-  async function* all({ signal, only }: ListOptions): AsyncGenerator<Found> {
+  async function* listAll({ signal, only }: ListOptions): AsyncGenerator<Found> {
     for (let page: string | undefined = url; page !== undefined;) {
-      const answer = await call({ url: page, signal })
-      const things = list === undefined ? answer : fieldsIn(answer)[list]
-      if (!Array.isArray(things)) throw new Error(`${new URL(url).host}: the answer has no list`)
-      for (const found of things.map(foundIn))
-        if (found.of === undefined ? match !== undefined : only === undefined || only.of === found.of) yield found
-      const more = next === undefined ? undefined : fieldsIn(answer)[next]
-      page = typeof more === 'string' && more !== '' ? new URL(more, url).href : undefined
+      const response = await call({ url: page, signal })
+      const items = list === undefined ? response : fieldsIn(response)[list]
+      if (!Array.isArray(items)) throw new Error(`${new URL(url).host}: the answer has no list`)
+      for (const resource of items.map(parseResource))
+        if (resource.of === undefined ? match !== undefined : only === undefined || only.of === resource.of)
+          yield resource
+      const nextUrl = next === undefined ? undefined : fieldsIn(response)[next]
+      page = typeof nextUrl === 'string' && nextUrl !== '' ? new URL(nextUrl, url).href : undefined
     }
   }
 
   return {
-    list: all,
+    list: listAll,
     ...(match !== undefined && { match }),
 
-    /** Few services recognise a repeated call, so it first looks for the thing. */
+    /** Looks for an existing resource first, because few services deduplicate repeated calls. */
     async create(of, fields, { signal, idempotencyKey }) {
-      for await (const found of all({ signal, only: { of } })) if (found.of === of) return found
+      for await (const resource of listAll({ signal, only: { of } })) if (resource.of === of) return resource
       const json = wrapped({ ...withoutNull(fields), [tag]: of })
-      return foundIn(
+      return parseResource(
         await call({ method: 'POST', json, signal, headers: { ...headers, 'idempotency-key': idempotencyKey } }),
       )
     },

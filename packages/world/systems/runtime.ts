@@ -1,11 +1,16 @@
-/** How a program runs, whatever starts it: the fields that containers and processes have in common. See docs/reference/systems.md. */
+/**
+ * The runtime fields that containers and processes have in common, regardless of what starts them. See
+ * docs/reference/systems.md.
+ */
 import { isObject, type Value, type Fields } from '../../../src/base/value.ts'
 import { NotDone } from '../effect.ts'
 
 export interface RuntimeOptions {
-  /** The value of a secret. It is asked whenever a program starts that has `{ secret: 'name' }` in its `env`. */
+  /** Returns the value of a secret. Called at every start of a process that has `{ secret: 'name' }` in its `env`. */
   readonly secret?: (name: string) => string | Promise<string>
-  /** Variables that all programs get beside their own. `{agent}` stands for the wanted id. */
+  /**
+   * Environment variables for all processes, in addition to their own. `{agent}` is replaced by the desired-state id.
+   */
   readonly env?: Readonly<Record<string, string>>
 }
 
@@ -16,16 +21,19 @@ export interface Runtime {
   /** In bytes. */
   readonly memory?: number
   readonly cpus?: number
-  /** A folder that outlives the container. */
+  /** A directory that outlives the container. */
   readonly volume?: string
   readonly env: Readonly<Record<string, string | { readonly secret: string }>>
 }
 
 const runtimeFields = ['image', 'command', 'memory', 'cpus', 'volume', 'env'] as const
 
-/** These fields of the wanted ones, with null for the others: only fields that a system shows can differ from what is wanted. */
-export function shownOf(wanted: Fields, names: readonly string[] = runtimeFields): Fields {
-  return Object.fromEntries(names.map((name) => [name, wanted[name] ?? null]))
+/**
+ * Picks the named fields from a desired state, with null for absent ones, because only fields that an adapter reports
+ * can differ from the desired state.
+ */
+export function pickRuntimeFields(desired: Fields, names: readonly string[] = runtimeFields): Fields {
+  return Object.fromEntries(names.map((name) => [name, desired[name] ?? null]))
 }
 
 const units: Readonly<Record<string, number>> = {
@@ -47,7 +55,7 @@ const readers: {
   image: [text, 'a text'],
   command: [
     (value) =>
-      Array.isArray(value) && value.length > 0 && value.every((one) => typeof one === 'string') ? value : undefined,
+      Array.isArray(value) && value.length > 0 && value.every((word) => typeof word === 'string') ? value : undefined,
     'a list of words',
   ],
   memory: [
@@ -60,53 +68,53 @@ const readers: {
   ],
   cpus: [(value) => (typeof value === 'number' && value > 0 ? value : undefined), 'a number such as 0.5'],
   volume: [(value) => (typeof value === 'string' && value.startsWith('/') ? value : undefined), 'an absolute path'],
-  env: [envIn, 'a map of variables'],
+  env: [parseEnv, 'a map of variables'],
 }
 
-function envIn(value: Value): Runtime['env'] | undefined {
+function parseEnv(value: Value): Runtime['env'] | undefined {
   if (!isObject(value)) return undefined
-  const all: Record<string, string | { readonly secret: string }> = {}
-  for (const [name, one] of Object.entries(value)) {
-    const secret = isObject(one) ? one['secret'] : undefined
+  const variables: Record<string, string | { readonly secret: string }> = {}
+  for (const [name, entry] of Object.entries(value)) {
+    const secret = isObject(entry) ? entry['secret'] : undefined
     if (!/^[A-Za-z_]\w*$/.test(name)) return undefined
-    if (typeof secret === 'string') all[name] = { secret }
-    else if (typeof one === 'string') all[name] = one
-    else if (typeof one === 'number' || typeof one === 'boolean') all[name] = `${one}`
+    if (typeof secret === 'string') variables[name] = { secret }
+    else if (typeof entry === 'string') variables[name] = entry
+    else if (typeof entry === 'number' || typeof entry === 'boolean') variables[name] = `${entry}`
     else return undefined
   }
-  return all
+  return variables
 }
 
-/** Reads the fields of a wanted program. Other fields are ignored, and null is as good as nothing. */
-export function runtimeIn(fields: Fields): Runtime {
-  const found: Record<string, unknown> = { env: {} }
+/** Parses the runtime fields of a desired state. Other fields are ignored, and null counts as absent. */
+export function parseRuntime(fields: Fields): Runtime {
+  const runtime: Record<string, unknown> = { env: {} }
   for (const field of runtimeFields) {
     const value = fields[field] ?? undefined
     if (value === undefined) continue
-    const [read, takes] = readers[field]
-    found[field] = read(value)
-    if (found[field] === undefined) throw new NotDone(`${field} must be ${takes}, and is ${JSON.stringify(value)}`)
+    const [read, expected] = readers[field]
+    runtime[field] = read(value)
+    if (runtime[field] === undefined) throw new NotDone(`${field} must be ${expected}, and is ${JSON.stringify(value)}`)
   }
-  return found as unknown as Runtime
+  return runtime as unknown as Runtime
 }
 
-/** All variables of a program, with the values of its secrets. */
+/** Returns the complete environment of a process, with its secrets resolved. */
 export async function environmentOf(
   of: string,
   { env }: Runtime,
   { secret, env: common = {} }: RuntimeOptions,
 ): Promise<Readonly<Record<string, string>>> {
-  const all: Record<string, string> = {}
-  for (const [name, value] of Object.entries(common)) all[name] = value.replaceAll('{agent}', () => of)
+  const variables: Record<string, string> = {}
+  for (const [name, value] of Object.entries(common)) variables[name] = value.replaceAll('{agent}', () => of)
   for (const [name, value] of Object.entries(env)) {
-    if (typeof value === 'string') all[name] = value
+    if (typeof value === 'string') variables[name] = value
     else if (secret === undefined)
       throw new NotDone(`${name} is the secret ${value.secret}, and nothing here gives secrets`)
-    else all[name] = await secret(value.secret)
+    else variables[name] = await secret(value.secret)
   }
-  return all
+  return variables
 }
 
-export function lastLines(written: string, lines: number): string {
-  return written.replace(/\n+$/, '').split('\n').slice(-lines).join('\n')
+export function lastLines(output: string, lines: number): string {
+  return output.replace(/\n+$/, '').split('\n').slice(-lines).join('\n')
 }

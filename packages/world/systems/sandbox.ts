@@ -1,32 +1,33 @@
 /**
- * Keeps the programs of agents from reading keys: in the environment and the memory of other processes of their user, and in the folders that have
- * secrets. A process that removes a key from its environment still shows it in `/proc`.
+ * A sandbox that prevents agent processes from reading keys, whether in the environment and memory of the user's other
+ * processes or in the directories that hold secrets. Removing a key from the environment is not enough, because it
+ * stays visible in `/proc`.
  */
-import { outputOf } from './command.ts'
+import { commandOutput } from './command.ts'
 import { singleQuoted } from './launcher.ts'
 
-interface Hidden {
-  /** The scripts that start agents. Each has the secrets of its own. */
+interface HiddenDirectories {
+  /** The directory of launcher scripts, each of which contains its agent's secrets. */
   readonly scripts: string
-  /** The folder with all secrets, if there is one. */
+  /** The directory that holds all secrets, if there is one. */
   readonly secrets?: string
 }
 
-/** Reads the environment of this process. */
+/** A probe that tries to read the environment of this process. */
 const attack = ['sh', '-c', 'cat "/proc/$PPID/environ"']
 
-/** The words with which a command begins that runs so. Undefined if this host has no such sandbox. */
+/** Returns the command prefix that runs a command in the sandbox, or undefined if this host supports none. */
 export async function findSandbox(
-  { scripts, secrets }: Hidden,
+  { scripts, secrets }: HiddenDirectories,
   signal: AbortSignal,
 ): Promise<readonly string[] | undefined> {
   const hide = [scripts, ...(secrets === undefined ? [] : [secrets])].map(
     (folder) => `mkdir -p ${singleQuoted(folder)} && mount -t tmpfs none ${singleQuoted(folder)} && `,
   )
   const user = [`--map-user=${process.getuid?.()}`, `--map-group=${process.getgid?.()}`]
-  // Linux lets no process look into one outside of its user namespace, or take away what was mounted there.
+  // Linux prevents a process from inspecting processes outside its user namespace, and from undoing mounts made there.
   const full = ['unshare', '--user', '--map-root-user', '--mount', 'sh', '-c', `${hide.join('')}exec "$@"`, 'sh']
-  // Some systems let only root mount something in a namespace, or say who the user is.
+  // Some systems allow only root to mount or to map users in a namespace.
   const partial =
     secrets === undefined
       ? [
@@ -34,15 +35,15 @@ export async function findSandbox(
           ['unshare', '--user'],
         ]
       : []
-  for (const words of [[...full, 'unshare', '--user', '--mount', ...user], ...partial]) {
-    const canRun = await succeeds([...words, 'true'], signal)
-    if (canRun && !(await succeeds([...words, ...attack], signal))) return words
+  for (const prefix of [[...full, 'unshare', '--user', '--mount', ...user], ...partial]) {
+    const canRun = await succeeds([...prefix, 'true'], signal)
+    if (canRun && !(await succeeds([...prefix, ...attack], signal))) return prefix
   }
   return undefined
 }
 
 function succeeds(command: readonly string[], signal: AbortSignal): Promise<boolean> {
-  return outputOf(command, signal).then(
+  return commandOutput(command, signal).then(
     () => true,
     () => false,
   )

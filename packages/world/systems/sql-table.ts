@@ -1,4 +1,7 @@
-/** Rows of an SQL table, such as the access that customers have in your own database. See docs/reference/systems.md. */
+/**
+ * Resource adapter for the rows of an SQL table, such as customer access in an application's database. See
+ * docs/reference/systems.md.
+ */
 import { SkeinError } from '../../../src/base/errors.ts'
 import { checkOptions } from '../../../src/base/options.ts'
 import type { Value } from '../../../src/base/value.ts'
@@ -10,19 +13,19 @@ import type { System } from '../system.ts'
 type Row = Readonly<Record<string, unknown>>
 
 export interface TableOptions {
-  /** Perhaps with its schema: `billing.access`. */
+  /** The table name, optionally with its schema: `billing.access`. */
   readonly name: string
-  /** The column that holds the wanted id. It has a unique value in each row. */
+  /** The column that holds the desired-state id. Its values must be unique. */
   readonly key: string
   /** The columns that are compared. Each is a field of the same name. */
   readonly columns: readonly string[]
   /** Runs a statement in your database, and returns its rows. */
   readonly query: (text: string, values: readonly Value[]) => Promise<readonly unknown[]> | readonly unknown[]
-  /** How your database names the parameters of a statement: `$1` by default, as Postgres does. */
+  /** The parameter syntax of your database: `$1` by default, as in Postgres. */
   readonly placeholder?: '$1' | '?'
 }
 
-/** A database shows at once what it did. */
+/** A database has no read-after-write delay. */
 const findAfterMs = 1_000
 
 export function table(options: TableOptions): System {
@@ -34,9 +37,9 @@ export function table(options: TableOptions): System {
     placeholder = '$1',
   } = checkOptions(options, ['name', 'key', 'columns', 'query', 'placeholder'])
   if (columns.length === 0) throw new SkeinError('invalid_argument', `the table ${name} has no columns to compare`)
-  const [place, keyColumn] = [name.split('.').map(quoted).join('.'), quoted(key)]
+  const [tableName, keyColumn] = [name.split('.').map(quoted).join('.'), quoted(key)]
 
-  /** Each part ends where a value belongs. */
+  /** Runs a statement, with a placeholder after each part that has a value. */
   const run = async (
     parts: readonly string[],
     values: readonly Value[],
@@ -53,7 +56,7 @@ export function table(options: TableOptions): System {
     findAfterMs,
 
     async *list({ signal, only }) {
-      const text = `select ${[key, ...columns].map(quoted).join(', ')} from ${place}`
+      const text = `select ${[key, ...columns].map(quoted).join(', ')} from ${tableName}`
       const rows =
         only === undefined ? run([text], [], signal) : run([`${text} where ${keyColumn} = `], [only.of], signal)
       for (const row of await rows) {
@@ -62,19 +65,19 @@ export function table(options: TableOptions): System {
       }
     },
 
-    /** If there is a row already, it stays as it is, and the next look compares it. */
+    /** An existing row is left unchanged, and the next observation compares it. */
     async create(of, fields, { signal }) {
-      const given = columns.filter((column) => column in fields)
-      const into = `insert into ${place} (${[key, ...given].map(quoted).join(', ')}) values (`
-      const parts = [into, ...given.map(() => ', '), `) on conflict (${keyColumn}) do nothing`]
-      await run(parts, [of, ...given.map((column) => fields[column] ?? null)], signal)
+      const presentColumns = columns.filter((column) => column in fields)
+      const into = `insert into ${tableName} (${[key, ...presentColumns].map(quoted).join(', ')}) values (`
+      const parts = [into, ...presentColumns.map(() => ', '), `) on conflict (${keyColumn}) do nothing`]
+      await run(parts, [of, ...presentColumns.map((column) => fields[column] ?? null)], signal)
       return { id: of, of, fields } satisfies Found
     },
 
-    /** Names the old values, so that a change which somebody makes at the same time is not overwritten. */
+    /** Compares and sets on the old values, so that a concurrent change is not overwritten. */
     async update({ id, fields: before }, fields, { signal }) {
       const changed = Object.keys(fields).filter((column) => columns.includes(column))
-      const sets = changed.map((column, at) => `${at === 0 ? `update ${place} set` : ','} ${quoted(column)} = `)
+      const sets = changed.map((column, at) => `${at === 0 ? `update ${tableName} set` : ','} ${quoted(column)} = `)
       const checks = changed.map((column) => ` and ${quoted(column)} is not distinct from `)
       const values = [
         ...changed.map((column) => fields[column] ?? null),
@@ -86,7 +89,7 @@ export function table(options: TableOptions): System {
     },
 
     async remove({ id }, { signal }) {
-      await run([`delete from ${place} where ${keyColumn} = `, ''], [id], signal)
+      await run([`delete from ${tableName} where ${keyColumn} = `, ''], [id], signal)
     },
   }
 }
@@ -95,7 +98,7 @@ function quoted(name: string): string {
   return `"${name.replaceAll('"', '""')}"`
 }
 
-/** Drivers return some values as objects of their own. */
+/** Converts the driver-specific types of a column value. */
 function valueOf(value: unknown): Value {
   if (value === undefined) return null
   if (value instanceof Date) return value.toISOString()

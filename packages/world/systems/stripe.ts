@@ -1,4 +1,4 @@
-/** Subscriptions and checkout sessions of Stripe. See docs/reference/systems.md. */
+/** Resource adapters for Stripe subscriptions and checkout sessions. See docs/reference/systems.md. */
 import { createHmac } from 'node:crypto'
 import { checkOptions } from '../../../src/base/options.ts'
 import type { Value, Fields } from '../../../src/base/value.ts'
@@ -9,14 +9,14 @@ import { callJson, type HttpRequest } from './http.ts'
 export interface StripeOptions {
   /** A secret or restricted key. */
   readonly key: string
-  /** The name in the metadata under which the wanted id stands: `skein` by default. */
+  /** The metadata key that holds the desired-state id: `skein` by default. */
   readonly tag?: string
   /** `https://api.stripe.com` by default. */
   readonly url?: string
 }
 
 export interface SubscriptionOptions extends StripeOptions {
-  /** The price of each plan. With them, subscriptions have the field `plan`. It is read at each look. */
+  /** The price of each plan. If set, subscriptions have the field `plan`. It is read at every observation. */
   readonly prices?: Readonly<Record<string, string>>
 }
 
@@ -32,7 +32,7 @@ export interface Subscription extends StripeObject {
   readonly trial_end?: number | null
   readonly cancel_at_period_end: boolean
   readonly current_period_end?: number
-  /** As far as the request asks for it. */
+  /** Available only if the request expands it. */
   readonly latest_invoice?: { readonly charge?: Charge | null } | null
   readonly items: { readonly data: readonly Item[] }
 }
@@ -43,12 +43,12 @@ export interface Charge {
   readonly currency: string
   readonly amount_refunded: number
   readonly disputed: boolean
-  /** As far as the request asks for it. */
+  /** Available only if the request expands it. */
   readonly invoice?: { readonly subscription?: string | null } | null
 }
 
 export interface StripeEvent extends StripeObject {
-  /** The thing as it was then: a subscription, a charge, or a dispute with the id of its charge. */
+  /** The object at the time of the event: a subscription, a charge, or a dispute with the id of its charge. */
   readonly data: { readonly object: { readonly object: string; readonly id: string; readonly charge?: string } }
 }
 
@@ -65,11 +65,14 @@ interface CheckoutSession extends StripeObject {
   readonly currency: string | null
 }
 
-/** The largest page that Stripe gives. */
+/** The largest page size that Stripe allows. */
 const pageSize = '100'
-/** Stripe shows at once what it did, and a repeated call has the same idempotency key. */
+/** Stripe has no read-after-write delay, and a repeated call has the same idempotency key. */
 const findAfterMs = 2_000
-/** The version that this program was written for. Without it, that of the account counts, which may have other fields. */
+/**
+ * The API version that this adapter was written for. Without it, the account's version applies, which may have
+ * different fields.
+ */
 const apiVersion = '2025-02-24.acacia'
 
 export class Stripe {
@@ -90,7 +93,10 @@ export class Stripe {
     return callJson('Stripe', { url, headers: { ...headers, ...own }, ...rest }) as Promise<T>
   }
 
-  /** Changes something that is there. It has no idempotency key: a second call changes nothing more, and under a key Stripe repeats its errors. */
+  /**
+   * Updates an existing object. No idempotency key is sent, because the call is idempotent anyway and Stripe would
+   * replay errors under a key.
+   */
   change(path: string, form: Readonly<Record<string, string>>, signal: AbortSignal): Promise<unknown> {
     return this.call(path, { method: 'POST', form, signal, isRepeatable: true })
   }
@@ -99,12 +105,12 @@ export class Stripe {
     return this.call(path, { signal, mayBeAbsent: true })
   }
 
-  /** The same each time, and known only to those who have the key. */
+  /** Derives a deterministic secret that only holders of the key can compute. */
   secretFor(text: string): string {
     return createHmac('sha256', this.#key).update(text).digest('hex')
   }
 
-  /** All pages, the newest objects first. */
+  /** Yields the objects of all pages, newest first. */
   async *list<T extends StripeObject>(
     path: string,
     query: Record<string, string>,
@@ -127,35 +133,36 @@ export class Stripe {
     }
   }
 
-  found(one: StripeObject, fields: Readonly<Record<string, Value | undefined | null>>): Found {
-    const of = one.metadata?.[this.tag]
-    const known = Object.entries(fields).filter(([, value]) => value !== undefined && value !== null)
-    const fieldsOf = Object.fromEntries(known) as Fields
-    return { id: one.id, ...(of !== undefined && { of }), fields: fieldsOf, bornMs: 1_000 * one.created }
+  found(object: StripeObject, fields: Readonly<Record<string, Value | undefined | null>>): Found {
+    const of = object.metadata?.[this.tag]
+    const definedFields = Object.entries(fields).filter(([, value]) => value !== undefined && value !== null)
+    const fieldsOf = Object.fromEntries(definedFields) as Fields
+    return { id: object.id, ...(of !== undefined && { of }), fields: fieldsOf, bornMs: 1_000 * object.created }
   }
 }
 
-const ended: readonly string[] = ['canceled', 'incomplete_expired']
+const endedStatuses: readonly string[] = ['canceled', 'incomplete_expired']
 
 export const subscriptionPath = '/v1/subscriptions'
 
 /**
- * Subscriptions, with `status`, `customer`, `price`, `plan`, `quantity`, `cancelAtPeriodEnd` and `trialEnd`. They belong to the customer, so they are only
- * looked at. One that has ended stays in the list while its owner has no other, so "ended" never looks like "never made".
+ * Creates a read-only adapter for subscriptions, which belong to the customer. The fields are `status`, `customer`,
+ * `price`, `plan`, `quantity`, `cancelAtPeriodEnd` and `trialEnd`. An ended subscription stays listed while its owner
+ * has no other, so that "ended" is never mistaken for "never created".
  */
 export function stripeSubscriptions({ prices, ...options }: SubscriptionOptions): System {
   const stripe = new Stripe(options)
   const planOf = (price: string | undefined): string | undefined =>
-    Object.entries(prices ?? {}).find(([, one]) => one === price)?.[0]
+    Object.entries(prices ?? {}).find(([, planPrice]) => planPrice === price)?.[0]
 
-  const found = (one: Subscription): Found => {
-    const [item, ...others] = one.items.data
-    return stripe.found(one, {
-      status: one.status,
-      customer: one.customer,
-      cancelAtPeriodEnd: one.cancel_at_period_end,
-      trialEnd: one.trial_end && new Date(1_000 * one.trial_end).toISOString(),
-      // With several items there is no telling which one a price or a number belongs to.
+  const toResource = (subscription: Subscription): Found => {
+    const [item, ...others] = subscription.items.data
+    return stripe.found(subscription, {
+      status: subscription.status,
+      customer: subscription.customer,
+      cancelAtPeriodEnd: subscription.cancel_at_period_end,
+      trialEnd: subscription.trial_end && new Date(1_000 * subscription.trial_end).toISOString(),
+      // With several items, the price and quantity would be ambiguous.
       ...(others.length === 0 && { price: item?.price.id, quantity: item?.quantity, plan: planOf(item?.price.id) }),
     })
   }
@@ -164,33 +171,34 @@ export function stripeSubscriptions({ prices, ...options }: SubscriptionOptions)
 
     async *list({ signal, only }) {
       const id = only?.id
-      const known = id && (await stripe.find<Subscription>(`${subscriptionPath}/${id}`, signal))
-      // The customer's subscriptions suffice, and show whether there is another one.
-      const query = { status: 'all', ...(known && { customer: known.customer }) }
-      const over = new Map<string, Found>()
+      const recorded = id && (await stripe.find<Subscription>(`${subscriptionPath}/${id}`, signal))
+      // Listing this customer's subscriptions suffices, and reveals whether there is another one.
+      const query = { status: 'all', ...(recorded && { customer: recorded.customer }) }
+      const endedByOwner = new Map<string, Found>()
       const owners = new Set<string>()
-      let isMissing = known !== undefined
-      for await (const one of stripe.list<Subscription>(subscriptionPath, query, signal)) {
-        const thing = found(one)
-        if (one.id === id) isMissing = false
-        if (ended.includes(one.status)) {
+      let isMissing = recorded !== undefined
+      for await (const subscription of stripe.list<Subscription>(subscriptionPath, query, signal)) {
+        const resource = toResource(subscription)
+        if (subscription.id === id) isMissing = false
+        if (endedStatuses.includes(subscription.status)) {
           // The newest comes first.
-          if (thing.of !== undefined && !over.has(thing.of)) over.set(thing.of, thing)
+          if (resource.of !== undefined && !endedByOwner.has(resource.of)) endedByOwner.set(resource.of, resource)
           continue
         }
-        owners.add(thing.of ?? '')
-        yield thing
+        owners.add(resource.of ?? '')
+        yield resource
       }
-      // The list may lack a new one.
-      if (known && isMissing) yield found(known)
-      else for (const [owner, thing] of over) if (!owners.has(owner)) yield thing
+      // The list may not include a new subscription yet.
+      if (recorded && isMissing) yield toResource(recorded)
+      else for (const [owner, resource] of endedByOwner) if (!owners.has(owner)) yield resource
     },
   }
 }
 
 /**
- * Open checkout sessions, with `customer`, `mode`, `amount` and `currency`. Several for one wanted id are reported as `duplicate`, and one that
- * nobody has paid for some time as `stuck`. Nothing tells whether a customer is about to pay, so only old ones are expired: see `leastAgeMs`.
+ * Creates an adapter for open checkout sessions, with the fields `customer`, `mode`, `amount` and `currency`. Several
+ * sessions for one desired-state id are reported as `duplicate`, and one that stays unpaid as `stuck`. There is no way
+ * to tell whether a customer is about to pay, so only old sessions are expired: see `leastAgeMs`.
  */
 export function stripeCheckouts(options: StripeOptions): System {
   const stripe = new Stripe(options)
@@ -199,21 +207,21 @@ export function stripeCheckouts(options: StripeOptions): System {
     findAfterMs,
 
     async *list({ signal }) {
-      for await (const one of stripe.list<CheckoutSession>(path, { status: 'open' }, signal)) {
-        const { customer, mode, amount_total: amount, currency } = one
-        const activity = { movedMs: 1_000 * one.created, ifStuck: 'remove' } as const
-        yield { ...stripe.found(one, { customer, mode, amount, currency }), activity }
+      for await (const session of stripe.list<CheckoutSession>(path, { status: 'open' }, signal)) {
+        const { customer, mode, amount_total: amount, currency } = session
+        const activity = { movedMs: 1_000 * session.created, ifStuck: 'remove' } as const
+        yield { ...stripe.found(session, { customer, mode, amount, currency }), activity }
       }
     },
 
-    /** Expires it, so that it cannot be paid any more. */
+    /** Expires the session, so that it can no longer be paid. */
     async remove({ id }, { signal }) {
       try {
         await stripe.change(`${path}/${id}/expire`, {}, signal)
       } catch (error) {
-        // Stripe also refuses if it is not open any more.
-        const now = await stripe.find<CheckoutSession>(`${path}/${id}`, signal)
-        if (now?.status === 'open') throw error
+        // Stripe also rejects the call if the session is no longer open.
+        const current = await stripe.find<CheckoutSession>(`${path}/${id}`, signal)
+        if (current?.status === 'open') throw error
       }
     },
   }

@@ -1,4 +1,7 @@
-/** Tasks as things, so that a ticket or a customer record can follow what has become of them. See docs/reference/systems.md. */
+/**
+ * Presents tasks as resources, so that a ticket or a customer record can follow their state. See
+ * docs/reference/systems.md.
+ */
 import { checkOptions } from '../../../src/base/options.ts'
 import type { Found } from '../../../src/tasks/drift/difference.ts'
 import { allTasks } from '../../client/all-tasks.ts'
@@ -7,24 +10,24 @@ import type { TaskView } from '../../../src/tasks/view.ts'
 import type { System } from '../system.ts'
 
 export interface TaskStatesOptions {
-  /** Of a space. */
+  /** The tasks of a space. */
   readonly tasks: Pick<TaskDoor<never>, 'get' | 'list'>
-  /** The name of the tasks. Their keys are the ids of the wanted things. */
+  /** The task name. The tasks' keys are the desired-state ids. */
   readonly name: string
 }
 
-/** Has the field `label`, such as `awaiting_approval` or `escalated`. It changes nothing. */
+/** Creates a read-only adapter whose resources have the field `label`, such as `awaiting_approval` or `escalated`. */
 export function taskStates(options: TaskStatesOptions): System {
   const { tasks, name } = checkOptions(options, ['tasks', 'name'])
-  const found = ({ id, label }: TaskView): Found => ({ id, of: id.slice(name.length + 1), fields: { label } })
+  const toResource = ({ id, label }: TaskView): Found => ({ id, of: id.slice(name.length + 1), fields: { label } })
   return {
     async *list({ only }) {
       if (only !== undefined) {
         const task = await tasks.get(`${name}/${only.of}`)
-        if (task !== undefined) yield found(task)
+        if (task !== undefined) yield toResource(task)
         return
       }
-      for await (const task of allTasks(tasks, { name })) yield found(task)
+      for await (const task of allTasks(tasks, { name })) yield toResource(task)
     },
   }
 }

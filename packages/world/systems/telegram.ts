@@ -1,4 +1,7 @@
-/** Bots of Telegram, and whether their webhooks get what people write. See docs/reference/systems.md. */
+/**
+ * Channel adapter for Telegram bots, which also detects whether their webhooks receive messages. See
+ * docs/reference/systems.md.
+ */
 import { NotDone } from '../effect.ts'
 import type { System } from '../system.ts'
 import { channel, type Bot, type ChannelOptions } from './channel.ts'
@@ -7,7 +10,7 @@ import { callJson, type HttpRequest } from './http.ts'
 export interface TelegramBot extends Bot {
   /** Telegram sends it with each update to the webhook. */
   readonly secretToken?: string
-  /** Where Telegram sends the updates, whatever the name in the URL resolves to. */
+  /** A fixed IP address to which Telegram sends updates, regardless of what the URL's host name resolves to. */
   readonly ipAddress?: string
 }
 
@@ -21,15 +24,15 @@ interface WebhookInfo {
   readonly max_connections?: number
 }
 
-/** More updates than this do not wait while a webhook works. A guess. */
-const mostPending = 100
+/** A working webhook has no more pending updates than this. Untuned. */
+const maxPendingUpdates = 100
 
-/** Each bot also has `isBehind`. */
+/** Creates the adapter. Each bot has the additional field `isBehind`. */
 export function telegram(options: TelegramOptions): System {
   const { url = 'https://api.telegram.org' } = options
   const call = async (token: string, method: string, rest: Omit<HttpRequest, 'url'>): Promise<unknown> => {
-    const answer = await callJson('Telegram', { url: new URL(`/bot${token}/${method}`, url), ...rest })
-    return (answer as { result: unknown }).result
+    const response = await callJson('Telegram', { url: new URL(`/bot${token}/${method}`, url), ...rest })
+    return (response as { result: unknown }).result
   }
   const infoOf = (token: string, signal: AbortSignal): Promise<WebhookInfo> =>
     call(token, 'getWebhookInfo', { signal }) as Promise<WebhookInfo>
@@ -38,25 +41,27 @@ export function telegram(options: TelegramOptions): System {
       async look({ token }, signal) {
         const info = await infoOf(token, signal)
         const { url: webhook, pending_update_count: pending, last_error_message: error } = info
-        // A token begins with the id of its bot. Telegram keeps the last error. If nothing waits, it is over.
+        // A token begins with the id of its bot. Telegram retains the last error, which is obsolete if no updates are
+        // pending.
         const [id = ''] = token.split(':')
         return {
           id,
           webhook,
           error: (pending > 0 ? error : undefined) ?? null,
-          more: { isBehind: pending > mostPending },
+          more: { isBehind: pending > maxPendingUpdates },
         }
       },
 
       async connect({ token, secretToken, ipAddress }, webhook, signal) {
-        const now = await infoOf(token, signal)
-        if (now.has_custom_certificate)
-          throw new NotDone(`Telegram: the webhook ${now.url} has a certificate, which only its owner has`)
-        // Settings that are left out are reset. Telegram shows the address in use, and not whether it was fixed, so that one is not taken over.
+        const current = await infoOf(token, signal)
+        if (current.has_custom_certificate)
+          throw new NotDone(`Telegram: the webhook ${current.url} has a certificate, which only its owner has`)
+        // Omitted settings are reset. Telegram reports the IP address in use but not whether it was fixed, so it is not
+        // carried over.
         const form = {
           url: webhook,
           ...(ipAddress !== undefined && { ip_address: ipAddress }),
-          ...(now.max_connections !== undefined && { max_connections: `${now.max_connections}` }),
+          ...(current.max_connections !== undefined && { max_connections: `${current.max_connections}` }),
           ...(secretToken !== undefined && { secret_token: secretToken }),
         }
         await call(token, 'setWebhook', { method: 'POST', form, signal, isRepeatable: true })

@@ -1,18 +1,18 @@
-/** Sessions of tmux, each with one program. */
-import { outputOf } from './command.ts'
-import type { ProcessKeeper } from './process-keeper.ts'
+/** Process manager backed by tmux sessions, each running one program. */
+import { commandOutput } from './command.ts'
+import type { ProcessManager } from './process-keeper.ts'
 
-/** An option of the sessions that Skein has started. */
-const mark = '@skein'
+/** The tmux option that marks a session as started by Skein. */
+const markerOption = '@skein'
 
-/** The time of the last output of the program, its process, and the session. A name may contain spaces. */
-const format = `#{window_activity} #{pane_pid} #{${mark}} #{session_name}`
+/** The time of the last output, the PID, the marker, and the session name, which may contain spaces. */
+const format = `#{window_activity} #{pane_pid} #{${markerOption}} #{session_name}`
 
-export function byTmux(call: readonly string[] = ['tmux']): ProcessKeeper {
+export function byTmux(call: readonly string[] = ['tmux']): ProcessManager {
   return {
     async list(_around, _all, signal) {
-      const text = await outputOf([...call, 'list-sessions', '-F', format], signal).catch((error: unknown) => {
-        // The server ends with its last session.
+      const text = await commandOutput([...call, 'list-sessions', '-F', format], signal).catch((error: unknown) => {
+        // The server exits with its last session.
         if (/no server running|error connecting to .*No such file/.test(String(error))) return ''
         throw error
       })
@@ -24,17 +24,17 @@ export function byTmux(call: readonly string[] = ['tmux']): ProcessKeeper {
     },
     async start(name, command, signal) {
       try {
-        await outputOf([...call, 'new-session', '-d', '-s', name, '--', ...command], signal)
+        await commandOutput([...call, 'new-session', '-d', '-s', name, '--', ...command], signal)
       } catch (error) {
         if (!String(error).includes('duplicate session')) throw error
-        // With the option `remain-on-exit`, the session outlives its program. What that has written stays readable.
-        await outputOf([...call, 'respawn-pane', '-t', `=${name}:`, '--', ...command], signal)
+        // With `remain-on-exit`, the session outlives its program. Respawning keeps the earlier output readable.
+        await commandOutput([...call, 'respawn-pane', '-t', `=${name}:`, '--', ...command], signal)
       }
-      await outputOf([...call, 'set-option', '-t', `=${name}:`, mark, 'yes'], signal)
+      await commandOutput([...call, 'set-option', '-t', `=${name}:`, markerOption, 'yes'], signal)
     },
-    // Without the sign, tmux takes any session that begins with the name.
-    stop: (name, _pid, signal) => outputOf([...call, 'kill-session', '-t', `=${name}`], signal),
+    // Without `=`, tmux matches any session that begins with the name.
+    stop: (name, _pid, signal) => commandOutput([...call, 'kill-session', '-t', `=${name}`], signal),
     logs: (name, lines, signal) =>
-      outputOf([...call, 'capture-pane', '-pJ', '-S', `-${lines}`, '-t', `=${name}:`], signal),
+      commandOutput([...call, 'capture-pane', '-pJ', '-S', `-${lines}`, '-t', `=${name}:`], signal),
   }
 }

@@ -1,4 +1,4 @@
-/** Phone numbers in the Cloud API of WhatsApp. See docs/reference/systems.md. */
+/** Channel adapter for phone numbers in the WhatsApp Cloud API. See docs/reference/systems.md. */
 import type { System } from '../system.ts'
 import { channel, type Bot, type ChannelOptions } from './channel.ts'
 import { callJson, type HttpRequest } from './http.ts'
@@ -6,7 +6,7 @@ import { callJson, type HttpRequest } from './http.ts'
 export interface WhatsAppNumber extends Bot {
   /** The id of the phone number, and not the number itself. */
   readonly number: string
-  /** WhatsApp shows it to a new webhook, which has to know it. */
+  /** The token that WhatsApp presents to a new webhook, which must recognize it. */
   readonly verifyToken: string
 }
 
@@ -16,10 +16,10 @@ interface PhoneNumber {
   readonly webhook_configuration?: { readonly phone_number?: string }
 }
 
-/** The version of the Graph API that this program was written for. */
+/** The Graph API version that this adapter was written for. */
 const version = 'v23.0'
 
-/** Each number gets a webhook of its own, beside the one of the app. Without it, messages go to that of the app. */
+/** Creates the adapter. Each number gets its own webhook. Without one, its messages go to the app's webhook. */
 export function whatsapp(options: ChannelOptions<WhatsAppNumber>): System {
   const { url: base = 'https://graph.facebook.com' } = options
   const call = (
@@ -34,8 +34,8 @@ export function whatsapp(options: ChannelOptions<WhatsAppNumber>): System {
   return channel(
     {
       async look(bot, signal) {
-        const found = await call(bot, { signal }, '?fields=status,webhook_configuration')
-        const { id, status = 'CONNECTED', webhook_configuration: webhooks } = found
+        const phoneNumber = await call(bot, { signal }, '?fields=status,webhook_configuration')
+        const { id, status = 'CONNECTED', webhook_configuration: webhooks } = phoneNumber
         const error = status === 'CONNECTED' ? null : `the number is ${status.toLowerCase()}`
         return { id, webhook: webhooks?.phone_number ?? '', error }
       },

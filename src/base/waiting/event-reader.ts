@@ -1,17 +1,17 @@
-/** The base of everything that is watched as an async iterator: a queue between a source, which never waits, and a reader. */
+/** Base class of all watches: an async iterator over a queue between a source, which never blocks, and a reader. */
 import { limits } from '../limits.ts'
-import { mostTimerMs } from './safe-within.ts'
+import { maxTimerMs } from './safe-within.ts'
 import type { Timer } from './timers.ts'
 
 export abstract class EventReader<Event> implements AsyncIterableIterator<Event, void, void>, AsyncDisposable {
   /** Events that the reader has not taken. */
   protected queue: Event[] = []
-  #news: PromiseWithResolvers<void> = Promise.withResolvers<void>()
+  #signalled: PromiseWithResolvers<void> = Promise.withResolvers<void>()
   #end: { readonly error?: Error | undefined } | undefined = undefined
   readonly #signal: AbortSignal | undefined
   readonly #onAbort = (): void => this.close()
   #holdsProcess = true
-  #alive: Timer | undefined = undefined
+  #keepAliveTimer: Timer | undefined = undefined
 
   constructor(signal: AbortSignal | undefined) {
     this.#signal = signal
@@ -32,7 +32,7 @@ export abstract class EventReader<Event> implements AsyncIterableIterator<Event,
     return this.queue.shift()
   }
 
-  /** Adds an event. If the reader is too slow, `gap` replaces all that it has not taken. */
+  /** Enqueues an event. If the reader is too slow, `gap` replaces all unread events. */
   protected push(event: Event, gap?: Event): void {
     if (gap !== undefined && this.queue.length >= limits.watchBuffer) this.queue = [gap]
     this.queue.push(event)
@@ -40,14 +40,14 @@ export abstract class EventReader<Event> implements AsyncIterableIterator<Event,
   }
 
   protected wake(): void {
-    this.#news.resolve()
-    this.#news = Promise.withResolvers<void>()
+    this.#signalled.resolve()
+    this.#signalled = Promise.withResolvers<void>()
   }
 
-  /** A waiting reader keeps the process running. */
+  /** Keeps the process alive while a reader is waiting. */
   protected waits(isWaiting: boolean): void {
-    clearInterval(this.#alive)
-    if (isWaiting && this.#holdsProcess) this.#alive = setInterval(() => undefined, mostTimerMs)
+    clearInterval(this.#keepAliveTimer)
+    if (isWaiting && this.#holdsProcess) this.#keepAliveTimer = setInterval(() => undefined, maxTimerMs)
   }
 
   /** @internal For a reader behind a socket: the watch no longer keeps the process running. */
@@ -67,12 +67,12 @@ export abstract class EventReader<Event> implements AsyncIterableIterator<Event,
         return { done: true, value: undefined }
       }
       this.waits(true)
-      await this.#news.promise
+      await this.#signalled.promise
       this.waits(false)
     }
   }
 
-  /** @internal No more events come. The reader still gets those in the queue, and then the error, if there is one. */
+  /** @internal Ends the stream. The reader still receives the queued events, and then the error, if there is one. */
   fail(error: Error | undefined): void {
     this.#end ??= { error }
     this.#signal?.removeEventListener('abort', this.#onAbort)

@@ -1,13 +1,13 @@
-/** Carries out an operation: waits for each output that it yields, and passes what came of it back in. */
-export async function perform<Output, T>(
+/** Runs a generator-based operation: executes each output that it yields, and passes the result or error back in. */
+export async function runOperation<Output, T>(
   operation: Generator<Output, T, unknown>,
-  carryOut: (output: Output) => Promise<unknown>,
+  execute: (output: Output) => Promise<unknown>,
 ): Promise<T> {
   let step = operation.next()
   while (step.done !== true) {
     let input: unknown
     try {
-      input = await carryOut(step.value)
+      input = await execute(step.value)
     } catch (error) {
       step = operation.throw(error)
       continue

@@ -1,4 +1,7 @@
 import { toHex } from '../bytes.ts'
 
-/** 32 hexadecimal digits. A page that came over HTTP from another host has no `crypto.randomUUID`. */
+/**
+ * Returns 32 random hexadecimal digits. Avoids `crypto.randomUUID`, which is unavailable to pages served over plain
+ * HTTP from another host.
+ */
 export const randomId = (): string => toHex(crypto.getRandomValues(new Uint8Array(16)))

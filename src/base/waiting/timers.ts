@@ -2,7 +2,7 @@
 
 const { process, setImmediate } = globalThis as Partial<typeof globalThis>
 
-/** Calls `run` when this turn of the event loop is over. */
+/** Calls `run` after the current event-loop tick. */
 export const afterTurn: (run: () => void) => void = setImmediate ?? ((run) => setTimeout(run))
 /** Calls `run` when all promises that are settled now have been handled. */
 export const afterPromises: (run: () => void) => void =
@@ -10,10 +10,10 @@ export const afterPromises: (run: () => void) => void =
 
 export type Timer = ReturnType<typeof setTimeout>
 
-/** Decides whether the timer keeps the process alive. */
-export function keepAlive(timer: Timer | undefined, isWanted: boolean): void {
+/** Sets whether the timer keeps the process alive. */
+export function keepAlive(timer: Timer | undefined, enabled: boolean): void {
   const { ref, unref } = (timer ?? {}) as Partial<NodeJS.Timeout>
-  ;(isWanted ? ref : unref)?.call(timer)
+  ;(enabled ? ref : unref)?.call(timer)
 }
 
 /** Rejects with the signal's reason when it aborts. */
@@ -31,14 +31,14 @@ export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
   })
 }
 
-/** Stops waiting for the work when the signal aborts. The work itself may go on. */
+/** Awaits `work`, but rejects as soon as the signal aborts. The work itself may continue. */
 export async function unlessAborted<T>(work: Promise<T> | T, signal: AbortSignal): Promise<T> {
   const { promise, reject } = Promise.withResolvers<never>()
   const abort = (): void => reject(signal.reason as Error)
   if (signal.aborted) abort()
   signal.addEventListener('abort', abort, { once: true })
   try {
-    // The race also handles a later error of the work, which would otherwise end the process.
+    // The race also handles a later rejection of the work, which would otherwise terminate the process.
     return await Promise.race([promise, work])
   } finally {
     signal.removeEventListener('abort', abort)

@@ -1,7 +1,7 @@
-/** Cells of entries, and the relation between a field of a record and the fields inside it. */
+/** Cell addresses, and the overlap between a record field and the fields nested in it. */
 import { record } from '../../crdt/types/record.ts'
 import type { BranchPart } from '../record/case.ts'
-import { namesIn } from '../rules/edits.ts'
+import { fieldNamesOf } from '../rules/edits.ts'
 import { isWithin } from '../rules/field.ts'
 
 export type CellAddress = Pick<BranchPart, 'key' | 'type' | 'path'>
@@ -11,7 +11,7 @@ export function overlaps(a: CellAddress, b: CellAddress): boolean {
   if (a.key !== b.key || a.type !== b.type) return false
   if (a.path === b.path) return true
   if (a.type !== record.id) return false
-  return isWithin(namesIn(a.path), namesIn(b.path)) || isWithin(namesIn(b.path), namesIn(a.path))
+  return isWithin(fieldNamesOf(a.path), fieldNamesOf(b.path)) || isWithin(fieldNamesOf(b.path), fieldNamesOf(a.path))
 }
 
 /** An object is written as `{}` and its fields, so `{}` contradicts none of the fields inside it. */
@@ -19,33 +19,39 @@ export function isObjectMarker(value: Uint8Array | undefined): boolean {
   return value?.length === 1 && value[0] === 0x80
 }
 
-/** Finds the cells that overlap a given one in time proportional to its depth. A record may have thousands of cells. */
+/**
+ * A set of cells that finds those overlapping a given cell in time proportional to its depth. A record may have
+ * thousands of cells.
+ */
 export class CellSet<Cell extends CellAddress> {
-  readonly #at = new Map<string, Cell[]>()
-  readonly #inside = new Map<string, Cell[]>()
+  readonly #byLocation = new Map<string, Cell[]>()
+  readonly #byAncestor = new Map<string, Cell[]>()
 
   constructor(cells: Iterable<Cell>) {
     for (const cell of cells) {
       const [own, ...outer] = locationsOf(cell)
-      append(this.#at, own, cell)
-      for (const location of outer) append(this.#inside, location, cell)
+      append(this.#byLocation, own, cell)
+      for (const location of outer) append(this.#byAncestor, location, cell)
     }
   }
 
   overlapping(cell: CellAddress): readonly Cell[] {
     const locations = locationsOf(cell)
-    return [...locations.flatMap((location) => this.#at.get(location) ?? []), ...(this.#inside.get(locations[0]) ?? [])]
+    return [
+      ...locations.flatMap((location) => this.#byLocation.get(location) ?? []),
+      ...(this.#byAncestor.get(locations[0]) ?? []),
+    ]
   }
 
   overlaps(cell: CellAddress): boolean {
     const locations = locationsOf(cell)
-    return this.#inside.has(locations[0]) || locations.some((location) => this.#at.has(location))
+    return this.#byAncestor.has(locations[0]) || locations.some((location) => this.#byLocation.has(location))
   }
 }
 
-/** Names the cell, and then each field that contains it. */
+/** Returns the lookup keys of a cell and of each field that contains it, the cell's own first. */
 function locationsOf({ key, type, path }: CellAddress): readonly [string, ...string[]] {
-  const names = type === record.id ? namesIn(path) : []
+  const names = type === record.id ? fieldNamesOf(path) : []
   if (names.length === 0) return [JSON.stringify([type, key, null, path])]
   const locationAt = (depth: number): string => JSON.stringify([type, key, ...names.slice(0, depth)])
   return [locationAt(names.length), ...names.slice(1).map((_, at) => locationAt(at + 1))]

@@ -15,17 +15,17 @@ import {
   type ErrandOutcome,
   type Site,
 } from '../../../test/support/conflicts/conflicts.test-kit.ts'
-import type { Abilities, ConflictJob } from './conflict-jobs.ts'
+import type { ConflictCapabilities, ConflictJob } from './conflict-jobs.ts'
 
-const able: Abilities = { targets: 2, resolvers: new Set(['model']), actions: new Set(['refund back']) }
-const unable: Abilities = { targets: 0, resolvers: new Set(), actions: new Set() }
+const able: ConflictCapabilities = { targets: 2, resolvers: new Set(['model']), actions: new Set(['refund back']) }
+const unable: ConflictCapabilities = { targets: 0, resolvers: new Set(), actions: new Set() }
 const minuteMs = 60_000
 
 /** Two writers of one field who do not know of one another yet. */
 function clash(
   beside: WorkflowDeclaration,
   rule: Partial<RuleDeclaration> = {},
-  abilities: Abilities = able,
+  abilities: ConflictCapabilities = able,
   writers: readonly [string, string] = ['agent-a', 'agent-b'],
 ): [History, Site, Site, Site] {
   const history = new History(3, abilities)

@@ -1,14 +1,14 @@
 /**
- * Repairs what a decision and a concurrent change do to each other. Both are ordinary deltas, so they merge by timestamp
- * and by "update wins over removal", which is wrong in two situations:
+ * Repairs the interaction between a decision and a concurrent change. Both are ordinary deltas, so they merge by
+ * timestamp and by "update wins over removal", which is wrong in two situations:
  *
- * - A decision wrote a value while a writer that had seen all branches overwrote or deleted the cell. The later write must
- *   win, so the decision's value is *retracted*.
- * - Two decisions picked different sides, and each removed the value of the other. The case opens again, and the value that
- *   was removed last is *restored*, so that the cell is not empty meanwhile.
+ * - A decision wrote a value while a writer that had seen all branches overwrote or deleted the cell. The later write
+ *   must win, so the decision's value is *retracted*.
+ * - Two decisions picked different sides, and each removed the other's value. The case reopens, and the value that was
+ *   removed last is *restored*, so that the cell is not empty in the meantime.
  *
- * Every node repairs in the step in which it applies the second delta, so no read sees the state in between. Repairs of
- * several nodes do not interfere.
+ * Every node makes the repair in the step in which it applies the second delta, so no read sees the intermediate state.
+ * Repairs by different nodes do not interfere with each other.
  */
 import { limits } from '../../base/limits.ts'
 import { cellKey } from '../../crdt/change.ts'
@@ -21,11 +21,11 @@ import type { Space } from '../../replica/space.ts'
 import { loggedRemovals } from '../find/logged-removals.ts'
 import { evidenceAgent, reopenedReason, restoreAgent } from '../keys.ts'
 import { isDecision } from '../record/case-cells.ts'
-import { knew, standingDecisions, type CaseDecision } from '../record/case.ts'
+import { decisionHadSeen, standingDecisions, type CaseDecision } from '../record/case.ts'
 import { hasFields } from '../rules/deletion.ts'
 import type { LiveCell } from '../rules/edits.ts'
 import { hadSeen, ruleView, type SpaceView } from '../rules/space-view.ts'
-import { refusalOf } from './conflict-jobs.ts'
+import { tryWrite } from './conflict-jobs.ts'
 import { CellSet, isObjectMarker, type CellAddress } from './cell-set.ts'
 import { followsAll, siblingsAt } from './dispute.ts'
 import type { SpaceCases } from './space-cases.ts'
@@ -36,7 +36,7 @@ interface CellValue extends CellAddress {
 
 /** A live value that a decision or a restoration wrote. */
 interface DecidedValue extends CellValue {
-  /** Undefined for a restoration, and if the case was purged. Any concurrent write then counts as later. */
+  /** Undefined for a restoration, or if the case was purged. Any concurrent write then counts as later. */
   readonly decision: CaseDecision | undefined
 }
 
@@ -68,12 +68,15 @@ export class DecisionRepairs {
     return this.#retractions.length + this.#restorations.length + this.#contested.size + this.#emptied.size > 0
   }
 
-  /** Examines a delta of another node that is concurrent with a local change of its entries. `replaced`: the values that it superseded here. */
+  /**
+   * Examines a remote delta that is concurrent with a local change to its entries. `replaced` lists the local values
+   * that it superseded.
+   */
   applied(delta: Delta, replaced: readonly LiveCell[]): void {
     if (delta.agent === evidenceAgent) return
     const isDecided = isDecision(delta)
     const writes = delta.writes.filter(({ type }) => hasFields(type))
-    const arrived = new Arrival(delta, isDecided)
+    const arrived = new DeltaCells(delta, isDecided)
     for (const key of new Set([...writes, ...delta.clears].map((change) => change.key))) {
       this.#retractOutranked(key, arrived)
       if (isDecided || delta.agent === restoreAgent) this.#retractOverRemoved(delta, key, replaced)
@@ -105,31 +108,31 @@ export class DecisionRepairs {
     const retracted = { ...options, agent: evidenceAgent, reason: 'a later write replaces the decision' }
     while (this.#retractions.length > 0) {
       const batch = this.#retractions.slice(0, limits.casesAtOnce)
-      const refusal = refusalOf(() => {
+      const rejection = tryWrite(() => {
         this.#replica.transact(space, retracted, (change) => {
           for (const { key, type, path, sibling } of batch)
             change.expire(space.entry(key), cellKey(type, path), sibling)
         })
       })
-      if (refusal?.retryable === true) return
+      if (rejection?.retryable === true) return
       this.#retractions = this.#retractions.slice(batch.length)
     }
     this.#restorations = this.#restorations.filter((cell) => {
       const { key, type, path, sibling, isReopened } = cell
       const reason = isReopened ? reopenedReason : 'decisions of two conflicts picked different sides'
       if (siblingsAt(space, cell).length > 0) return false
-      const refusal = refusalOf(() => {
+      const rejection = tryWrite(() => {
         this.#replica.transact(space, { ...options, agent: restoreAgent, reason }, (change) => {
           change.repair(space.entry(key), cellKey(type, path), [], sibling.value, sibling.expires)
           this.#cases.noteWrite(change, key, '')
         })
       })
-      return refusal?.retryable === true
+      return rejection?.retryable === true
     })
   }
 
   /** Retracts decided values that are concurrent with a live later write, or with a removal that has arrived. */
-  #retractOutranked(key: string, arrived: Arrival | undefined): void {
+  #retractOutranked(key: string, arrived: DeltaCells | undefined): void {
     const decided = this.#decidedValues(key, (cell) => arrived?.changes(cell) !== false)
     if (decided.length === 0) return
     const live = new CellSet(this.#liveValues(key))
@@ -152,10 +155,13 @@ export class DecisionRepairs {
     }
   }
 
-  /** Whether a write follows all branches of a decision and is concurrent with it. Where the log does not tell, the write wins. */
+  /**
+   * Reports whether a write follows all branches of a decision and is concurrent with the decision. If the log cannot
+   * tell, the write wins.
+   */
   #isLater(write: Dot, { decision }: DecidedValue): boolean {
     if (decision === undefined) return true
-    if (knew(decision, write)) return false
+    if (decisionHadSeen(decision, write)) return false
     return this.#view.body(write) === undefined || followsAll(this.#view, write, decision.settles)
   }
 
@@ -164,24 +170,28 @@ export class DecisionRepairs {
     return hadSeen(latest, this.#view.seen(latest.origin), dot)
   }
 
-  /** The decided value arrives after the removal. If the log does not tell, it is enough that what it replaces is gone. */
+  /**
+   * Retracts decided values that arrive after the removal that outranks them. If the log is incomplete, it suffices
+   * that the values they replace are gone.
+   */
   #retractOverRemoved(delta: Delta, key: string, replacedCells: readonly LiveCell[]): void {
     const decided = this.#decidedValues(key, () => true).filter(({ sibling }) => sameDot(sibling, delta))
     if (decided.length === 0) return
     const view = this.#view
     const replaced = new CellSet(replacedCells)
     const replacing = new CellSet(delta.writes.filter(({ supersedes }) => supersedes.length > 0))
-    let concurrent: { readonly removals: readonly Arrival[]; readonly isComplete: boolean } | undefined
+    let concurrent: { readonly removals: readonly DeltaCells[]; readonly isComplete: boolean } | undefined
     for (const value of decided) {
       const branches = value.decision?.settles ?? []
-      // No removal that followed all branches has left a branch in place.
+      // A removal that followed all branches would not have left a branch live.
       const wasLive = ({ siblings }: LiveCell): boolean => siblings.some((sibling) => hasDot(branches, sibling))
       if (replaced.overlapping(value).some(wasLive)) continue
       if (concurrent === undefined) {
         const { removals, isComplete } = loggedRemovals(view).within(view.unseen(delta.origin), key)
-        concurrent = { removals: removals.map((removal) => new Arrival(removal, isDecision(removal))), isComplete }
+        concurrent = { removals: removals.map((removal) => new DeltaCells(removal, isDecision(removal))), isComplete }
       }
-      const isLater = (removal: Arrival): boolean => removal.removes(value) && followsAll(view, removal.delta, branches)
+      const isLater = (removal: DeltaCells): boolean =>
+        removal.removes(value) && followsAll(view, removal.delta, branches)
       const replacesNothing = replacing.overlaps(value) && !replaced.overlaps(value)
       if (concurrent.removals.some(isLater) || (!concurrent.isComplete && replacesNothing))
         this.#retractions.push(value)
@@ -201,12 +211,12 @@ export class DecisionRepairs {
     }
   }
 
-  #decidedValues(key: string, isWanted: (cell: CellAddress) => boolean): readonly DecidedValue[] {
+  #decidedValues(key: string, include: (cell: CellAddress) => boolean): readonly DecidedValue[] {
     const decisions = this.#cases.decisionsThatWrote(key)
     if (decisions === undefined) return []
     return this.#liveValues(key).flatMap((value) => {
-      const found = isWanted(value) ? decisions(value.sibling) : undefined
-      return found === undefined ? [] : [{ ...value, ...found }]
+      const match = include(value) ? decisions(value.sibling) : undefined
+      return match === undefined ? [] : [{ ...value, ...match }]
     })
   }
 
@@ -222,7 +232,7 @@ export class DecisionRepairs {
 }
 
 /** The cells that a delta changes. */
-class Arrival {
+class DeltaCells {
   readonly delta: Delta
   readonly #isDecision: boolean
   #writes: CellSet<CellWrite> | undefined
@@ -236,7 +246,7 @@ class Arrival {
     return this.#clears(cell) || this.#overlapping(cell).length > 0
   }
 
-  /** Whether an agent removes the cell. What a decision or a retraction removes has merely lost. */
+  /** Reports whether an agent removes the cell. A value that a decision or a retraction removes has merely lost. */
   removes(cell: CellAddress): boolean {
     if (this.#isDecision || this.delta.agent === evidenceAgent) return false
     return this.#clears(cell) || this.#overlapping(cell).some(({ value }) => value === undefined)

@@ -1,6 +1,6 @@
 /**
- * Relates a case to the present state of its entries: which cells its branches dispute, which live values still belong to
- * the dispute, and whether later writes have ended it.
+ * Relates a case to the current state of its entries: which cells its branches dispute, which live values still belong
+ * to the dispute, and whether later writes have ended it.
  */
 import { equalBytes } from '../../base/bytes.ts'
 import { digestOf } from '../../base/digest.ts'
@@ -16,12 +16,12 @@ import { branchOf } from '../find/finding-builder.ts'
 import { restoreAgent } from '../keys.ts'
 import { keysOf, type Branch, type BranchPart, type Case } from '../record/case.ts'
 import { hasFields } from '../rules/deletion.ts'
-import { Edits, deltasBehind, type LiveCell } from '../rules/edits.ts'
+import { Edits, rebuildDeltas, type LiveCell } from '../rules/edits.ts'
 import type { ConflictRule } from '../rules/rule.ts'
 import { sawUpTo, type SpaceView } from '../rules/space-view.ts'
 import { CellSet, isObjectMarker, overlaps, type CellAddress } from './cell-set.ts'
 
-/** Everything that a branch did to the entries of its case. */
+/** Returns all changes that a branch made to the entries of its case. */
 export function allParts({ parts, beside }: Branch): readonly BranchPart[] {
   return beside.length === 0 ? parts : [...parts, ...beside]
 }
@@ -57,7 +57,10 @@ export class Collisions {
 
 const disputedByBranches = new WeakMap<readonly Branch[], readonly CellAddress[]>()
 
-/** The cells in which branches collide. If there are none, as under a rule about several entries, the cells that the rule compared. */
+/**
+ * Returns the cells in which branches collide. If there are none, as under a rule that spans several entries, returns
+ * the cells that the rule compared.
+ */
 export function disputedCells({ branches }: Pick<Case, 'branches'>): readonly CellAddress[] {
   let cells = disputedByBranches.get(branches)
   if (cells !== undefined) return cells
@@ -70,7 +73,7 @@ export function disputedCells({ branches }: Pick<Case, 'branches'>): readonly Ce
   return cells
 }
 
-/** The cells of records and registers under a key in which a plain read hides a value. */
+/** Returns the record and register cells of an entry in which a plain read hides a concurrent value. */
 function contestedCells(space: SpaceView, key: string): readonly LiveCell[] {
   const entry = space.entry(key)
   return entry
@@ -95,7 +98,7 @@ export function siblingsAt(space: Pick<SpaceView, 'entry'>, { key, type, path }:
   return space.entry(key).cells(type).get(path)
 }
 
-/** Whether the writer of a delta had seen all these deltas, as far as the log tells. */
+/** Reports whether the writer of `write` had seen all of `dots`, as far as the log shows. */
 export function followsAll(space: SpaceView, write: Dot, dots: readonly Dot[]): boolean {
   const last = new Map<OriginId, number>()
   for (const { origin, seq } of dots) last.set(origin, Math.max(seq, last.get(origin) ?? 0))
@@ -103,32 +106,32 @@ export function followsAll(space: SpaceView, write: Dot, dots: readonly Dot[]): 
 }
 
 /** Whether later writes have replaced or deleted every disputed value. */
-export function isOverwritten(space: SpaceView, known: Case): boolean {
-  const cells = disputedCells(known)
-  const keys = keysOf(known)
-  // Other types fold and accumulate their writes, so a missing dot does not mean that its write is undone.
+export function isOverwritten(space: SpaceView, conflict: Case): boolean {
+  const cells = disputedCells(conflict)
+  const keys = keysOf(conflict)
+  // Other types compact and accumulate their writes, so a missing dot does not mean that its write was undone.
   if (cells.length === 0 || cells.some(({ type }) => !hasFields(type) && type !== claim.id)) {
     return keys.length > 0 && keys.every((key) => space.entry(key).types().length === 0)
   }
-  const isDisputed = (siblings: Siblings): boolean => siblings.some((sibling) => isInDispute(known, sibling))
+  const isDisputed = (siblings: Siblings): boolean => siblings.some((sibling) => isInDispute(conflict, sibling))
   if (cells.some((cell) => isDisputed(siblingsAt(space, cell)))) return false
   // A case records a limited number of the fields that a branch wrote.
   return !keys.some((key) => contestedCells(space, key).some(({ siblings }) => isDisputed(siblings)))
 }
 
 /** Whether the violation that a rule found is gone, although a side of it may still be live. */
-export function hasViolationEnded(space: SpaceView, known: Case, rule: ConflictRule): boolean {
-  // Decisions that contradict each other need another one, whatever they left in the entry.
-  if (known.contradictory) return false
+export function hasViolationEnded(space: SpaceView, conflict: Case, rule: ConflictRule): boolean {
+  // Contradictory decisions require another decision, whatever they left in the entry.
+  if (conflict.contradictory) return false
   switch (rule.kind.lastsWhile) {
     case 'values-conflict':
-      return keysOf(known).every((key) => !hasConflictingValues(space, key, rule))
+      return keysOf(conflict).every((key) => !hasConflictingValues(space, key, rule))
     case 'sides-live': {
       const mayBeLive = (part: BranchPart, branch: Branch): boolean =>
         part.act !== 'put' || !hasFields(part.type) || hasDot(siblingsAt(space, part), branch)
       return (
-        !known.more &&
-        known.branches.filter((branch) => branch.parts.some((part) => mayBeLive(part, branch))).length < 2
+        !conflict.more &&
+        conflict.branches.filter((branch) => branch.parts.some((part) => mayBeLive(part, branch))).length < 2
       )
     }
     default:
@@ -145,24 +148,25 @@ function hasConflictingValues(space: SpaceView, key: string, rule: ConflictRule)
     if (first !== undefined && !isListed) cells.push({ key, type, path: first[0], siblings: first[1] })
   }
   if (cells.length > limits.casePairs) return true
-  const rivals = deltasBehind(cells).flatMap((delta) => {
+  const candidates = rebuildDeltas(cells).flatMap((delta) => {
     const touches = new DeltaTouches(new Edits(delta))
     return (touchesOf(touches.edits, rule) ?? []).map((touch) => candidateOf(touch, touches))
   })
   const conflicts = (a: Candidate, b: Candidate): boolean =>
     a.of !== b.of && a.touch.bucket === b.touch.bucket && rule.kind.judge(a, b, rule, space) !== undefined
-  return rivals.some((a, at) => rivals.slice(at + 1).some((b) => conflicts(a, b)))
+  return candidates.some((a, at) => candidates.slice(at + 1).some((b) => conflicts(a, b)))
 }
 
 /**
- * The branches that a policy may pick, oldest first: those that no later write has revised or withdrawn. If each branch
- * followed the one before, as when a receipt overwrites another, the overwrite is what the case disputes, and all count.
+ * Returns the branches that a policy may pick, oldest first: those that no later write has revised or withdrawn. If
+ * each branch followed the previous one, as when one receipt overwrites another, the overwrite itself is in dispute and
+ * all branches count.
  */
-export function currentBranches(space: SpaceView, known: Case): readonly Branch[] {
-  const { branches } = known
+export function currentBranches(space: SpaceView, conflict: Case): readonly Branch[] {
+  const { branches } = conflict
   const replaces = ({ parts }: Branch, earlier: Branch): boolean => parts.some(({ over }) => hasDot(over, earlier))
   if (branches.every((branch, at) => at === 0 || replaces(branch, branches[at - 1] as Branch))) return branches
-  const cells = disputedCells(known)
+  const cells = disputedCells(conflict)
   return branches.filter((branch) => {
     if (branches.some((later) => replaces(later, branch))) return false
     const isValue = branch.parts.some(({ act, type }) => act === 'put' && hasFields(type))
@@ -174,19 +178,19 @@ export function currentBranches(space: SpaceView, known: Case): readonly Branch[
  * A full case records no further branches, so the values that are live may not be among them. Returns those values as
  * branches, except for a single value whose writer had seen every recorded branch.
  */
-export function unrecordedBranches(space: SpaceView, known: Case): readonly Branch[] {
-  const contested = keysOf(known).flatMap((key) => contestedCells(space, key))
+export function unrecordedBranches(space: SpaceView, conflict: Case): readonly Branch[] {
+  const contested = keysOf(conflict).flatMap((key) => contestedCells(space, key))
   const isContested = new CellSet(contested)
-  const single = disputedCells(known)
+  const single = disputedCells(conflict)
     .filter((cell) => hasFields(cell.type) && !isContested.overlaps(cell))
     .map((cell) => {
-      const siblings = siblingsAt(space, cell).filter((sibling) => !followsAll(space, sibling, known.branches))
+      const siblings = siblingsAt(space, cell).filter((sibling) => !followsAll(space, sibling, conflict.branches))
       return { ...cell, siblings }
     })
   const live = [...contested, ...single].map((cell) => {
-    return { ...cell, siblings: cell.siblings.filter((sibling) => !isInDispute(known, sibling)) }
+    return { ...cell, siblings: cell.siblings.filter((sibling) => !isInDispute(conflict, sibling)) }
   })
-  return deltasBehind(live)
+  return rebuildDeltas(live)
     .slice(0, limits.caseBranches)
     .map((delta) => {
       const edits = new Edits(delta)
@@ -194,16 +198,19 @@ export function unrecordedBranches(space: SpaceView, known: Case): readonly Bran
     })
 }
 
-/** The revision of an open case. It changes with each branch, each decision, and each write to one of the entries. */
-export function revisionWithEntries(space: SpaceView, known: Case): string {
-  return digestOf([known.revision, keysOf(known).map((key) => stateOf(space.entry(key)))]).slice(0, 16)
+/**
+ * Returns the revision of an open case, which changes with each branch, each decision, and each write to one of its
+ * entries.
+ */
+export function revisionWithEntries(space: SpaceView, conflict: Case): string {
+  return digestOf([conflict.revision, keysOf(conflict).map((key) => entryFingerprint(space.entry(key)))]).slice(0, 16)
 }
 
-function stateOf(entry: Entry): Value {
+function entryFingerprint(entry: Entry): Value {
   return entry.types().map((type): Value => {
     const cells = entry.cells(type)
     if (type === claim.id) {
-      // Renewals are left out: they are so frequent that no decision would arrive in time.
+      // Ignore renewals: they are so frequent that no decision would arrive in time.
       const { fence, holder } = claim.read(cells).value as ClaimState
       return [fence, holder]
     }

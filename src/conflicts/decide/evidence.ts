@@ -1,7 +1,10 @@
-/** A case as data: everything that a person needs on one screen, or an agent in one JSON document, to decide it. */
+/**
+ * The evidence for a case: everything needed to decide it, on one screen for an operator or in one JSON document for an
+ * agent.
+ */
 import { equalBytes } from '../../base/bytes.ts'
 import { limits } from '../../base/limits.ts'
-import { valueIn } from '../../base/msgpack.ts'
+import { tryDecodeValue } from '../../base/msgpack.ts'
 import { listText } from '../../base/readable.ts'
 import type { Value } from '../../base/value.ts'
 import { hasDot, type Sibling } from '../../crdt/merge-cell.ts'
@@ -12,8 +15,8 @@ import { typeOf } from '../../crdt/types/all-types.ts'
 import { duplicateRisk } from '../../tasks/answers.ts'
 import { taskView, type TaskView } from '../../tasks/view.ts'
 import { keysOf, type Branch, type BranchPart, type Case } from '../record/case.ts'
-import { belowLog } from '../find/below-log.ts'
-import { unchecked } from '../find/unchecked.ts'
+import { snapshotMergeRule } from '../find/below-log.ts'
+import { uncheckedMergeRule } from '../find/unchecked.ts'
 import { plainDot } from '../dots.ts'
 import { dot } from '../record/choice.ts'
 import { decisionFields, handlingFields, type Handling } from '../record/case-queue.ts'
@@ -21,138 +24,154 @@ import { hasFields } from '../rules/deletion.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 import { siblingsAt } from './dispute.ts'
 import { deletedSpace } from '../record/rescued.ts'
-import { isQuestion } from './questions.ts'
+import { isTaskEscalation } from './questions.ts'
 import { takesPick, takesValue } from './resolve.ts'
 import { deciders, safeOutcomes, severities, type RuleKind } from '../rules/rule.ts'
 import { conflictVerdict } from '../record/verdicts.ts'
-import { meaning, raised } from '../rules/meaning.ts'
+import { meaning, agentRaisedRule } from '../rules/meaning.ts'
 import { question } from '../rules/question.ts'
 import { ruleKind } from '../rules/all-rules.ts'
-import { jsonValue, listOf, object, oneOf, text, truth, whole, type Sent, type ValueOf } from '../../base/schema.ts'
+import {
+  jsonValue,
+  listOf,
+  object,
+  oneOf,
+  string,
+  boolean,
+  integer,
+  type Serializable,
+  type ValueOf,
+} from '../../base/schema.ts'
 
 const changedPart = object({
-  key: text,
-  type: text,
+  key: string,
+  type: string,
   path: jsonValue,
-  act: text,
+  act: string,
   'value?': jsonValue,
-  cutBytes: { ...whole, description: 'The size of a value that was too long to keep.' },
+  cutBytes: { ...integer, description: 'The size of a value that was too long to keep.' },
   over: listOf(dot),
 })
-export interface PartEvidence extends Sent<ValueOf<typeof changedPart>> {}
+export interface PartEvidence extends Serializable<ValueOf<typeof changedPart>> {}
 
 export const branchEvidence = object({
   dot: { ...dot, description: 'Names the branch. `pick` takes it.' },
-  agent: text,
-  'reason?': text,
-  at: whole,
+  agent: string,
+  'reason?': string,
+  at: integer,
   did: { ...listOf(changedPart), description: 'Its changes to the subject of the conflict.' },
   beside: { ...listOf(changedPart), description: 'Its other changes to the same entries.' },
   hadSeen: { ...listOf(dot), description: 'The writes of others that its writer had newly seen.' },
   'supersededBy?': dot,
-  settled: truth,
+  settled: boolean,
 })
-export interface BranchEvidence extends Sent<ValueOf<typeof branchEvidence>> {}
+export interface BranchEvidence extends Serializable<ValueOf<typeof branchEvidence>> {}
 
-/** One cell, and what each branch made of it. */
+/** One cell, and the change that each branch made to it. */
 export const disputedCell = object({
-  key: text,
-  type: text,
+  key: string,
+  type: string,
   path: jsonValue,
-  agreed: { ...truth, description: 'All branches wrote it, with the same result.' },
+  agreed: { ...boolean, description: 'All branches wrote it, with the same result.' },
   before: {
-    ...listOf(object({ dot, agent: text, at: whole, 'value?': jsonValue })),
+    ...listOf(object({ dot, agent: string, at: integer, 'value?': jsonValue })),
     description: 'The values before, as far as history still has them.',
   },
-  branches: listOf(object({ dot, act: text, 'value?': jsonValue })),
+  branches: listOf(object({ dot, act: string, 'value?': jsonValue })),
   current: {
-    ...listOf(object({ dot, agent: text, at: whole, 'value?': jsonValue })),
+    ...listOf(object({ dot, agent: string, at: integer, 'value?': jsonValue })),
     description:
       'Of an open conflict about a record or register: the values that the cell holds now, the visible one last. Long values are left out.',
   },
 })
-export interface Difference extends Sent<ValueOf<typeof disputedCell>> {}
+export interface Difference extends Serializable<ValueOf<typeof disputedCell>> {}
 
 export type Earlier = Written<Value | undefined>
 
 const decision = object({ ...decisionFields, settles: listOf(dot) })
-export interface DecisionEvidence extends Sent<ValueOf<typeof decision>> {}
+export interface DecisionEvidence extends Serializable<ValueOf<typeof decision>> {}
 
 export const conflictFields = {
-  space: text,
-  id: text,
-  rule: text,
-  kind: text,
-  says: { ...text, description: 'What this kind of conflict is.' },
-  summary: { ...text, description: 'What happened here, with the agents and the entries involved.' },
+  space: string,
+  id: string,
+  rule: string,
+  kind: string,
+  says: { ...string, description: 'What this kind of conflict is.' },
+  summary: { ...string, description: 'What happened here, with the agents and the entries involved.' },
   severity: oneOf(severities),
   safe: oneOf(safeOutcomes, 'What holds until there is a decision.'),
   decides: oneOf(deciders),
   state: oneOf(['open', 'settled']),
-  revision: { ...text, description: 'Changes with each branch, each decision, and each write to one of the entries.' },
+  revision: {
+    ...string,
+    description: 'Changes with each branch, each decision, and each write to one of the entries.',
+  },
   subject: listOf(jsonValue),
   'task?': {
     ...taskView,
     description: 'For an open question: the task that asks, with its attempts and the answers that it takes.',
   },
-  keys: { ...listOf(text), description: 'The entries that are involved.' },
+  keys: { ...listOf(string), description: 'The entries that are involved.' },
   branches: listOf(branchEvidence),
-  more: { ...truth, description: 'There were more branches than are kept.' },
+  more: { ...boolean, description: 'There were more branches than are kept.' },
   differences: listOf(disputedCell),
   'verdicts?': {
     ...listOf(conflictVerdict),
     description: 'The agents or the detector that raised it, with their reasons.',
   },
   duplicateRisk: oneOf(['none', 'high'], '`high`: each branch may have acted on the outside world.'),
-  advice: { ...text, description: 'What to do next.' },
-  takesPick: { ...truth, description: '`pick` is possible: one branch can replace all.' },
-  takesValue: { ...truth, description: '`write` is possible with a value: the conflict is about one.' },
+  advice: { ...string, description: 'What to do next.' },
+  takesPick: { ...boolean, description: '`pick` is possible: one branch can replace all.' },
+  takesValue: { ...boolean, description: '`write` is possible with a value: the conflict is about one.' },
   decisions: listOf(decision),
-  contradictory: truth,
-  repeats: { ...whole, description: 'How often a conflict about this subject was settled before.' },
+  contradictory: boolean,
+  repeats: { ...integer, description: 'How often a conflict about this subject was settled before.' },
   alike: {
-    ...whole,
+    ...integer,
     description: 'How many conflicts of the same rule and prefix were settled in the day before, as far as known here.',
   },
   isEscalated: {
-    ...truth,
+    ...boolean,
     description: 'It blocks writes, and no policy or resolver will decide it, so it waits for people.',
   },
-  isRepeated: { ...truth, description: 'It recurs so often that its cause should be fixed.' },
-  firstAt: whole,
-  lastAt: whole,
+  isRepeated: { ...boolean, description: 'It recurs so often that its cause should be fixed.' },
+  firstAt: integer,
+  lastAt: integer,
   ...handlingFields,
 }
 export const conflict = { ...object(conflictFields), title: 'Conflict' }
-export interface Conflict extends Sent<ValueOf<typeof conflict>> {}
+export interface Conflict extends Serializable<ValueOf<typeof conflict>> {}
 
-export function evidenceOf(
+export function buildEvidence(
   space: Pick<SpaceView, 'entry'> & { readonly name: string },
-  known: Case,
+  conflictCase: Case,
   { repeats, alike, isEscalated }: Pick<Conflict, 'repeats' | 'alike' | 'isEscalated'>,
   handling: Handling,
   task?: TaskView,
 ): Conflict {
   const kind: Partial<RuleKind> | undefined =
-    [belowLog, deletedSpace, raised, unchecked].find(({ name }) => name === known.kind) ?? ruleKind(known.kind)
-  const { branches, decisions, unsettled, ancestors: _, target: __, after: ___, ...facts } = known
-  // That many tasks wait for an approval is no fault.
-  const isRepeated = !isQuestion(known) && (repeats >= limits.repeatedConflicts || alike >= limits.alikeConflicts)
+    [snapshotMergeRule, deletedSpace, agentRaisedRule, uncheckedMergeRule].find(
+      ({ name }) => name === conflictCase.kind,
+    ) ?? ruleKind(conflictCase.kind)
+  const { branches, decisions, unsettled, ancestors: _, target: __, after: ___, ...facts } = conflictCase
+  // Many tasks waiting for approval are normal, so escalations never count as repeated.
+  const isRepeated =
+    !isTaskEscalation(conflictCase) && (repeats >= limits.repeatedConflicts || alike >= limits.alikeConflicts)
   const times = branches.map(({ time }) => timeToMs(time))
-  const keys = keysOf(known)
+  const keys = keysOf(conflictCase)
   const says = kind?.says ?? 'found by a rule that this version does not know'
   return {
     ...handling,
-    // The question names somebody. A person may have given it to somebody else.
+    // The escalation names an owner, but an operator may have reassigned it.
     owner: handling.owner ?? task?.question?.owner,
     space: space.name,
     ...facts,
     says,
-    summary: task === undefined ? summaryOf(known, keys, says) : `${task.id}: ${task.says}`,
+    summary: task === undefined ? summaryOf(conflictCase, keys, says) : `${task.id}: ${task.says}`,
     ...(task !== undefined && { task }),
     keys,
     branches: branches.map((branch) => {
-      const later = branches.find((one) => replaces(one, branch))
+      const later = branches.find((other) => replaces(other, branch))
       return {
         dot: plainDot(branch),
         agent: branch.agent,
@@ -165,11 +184,15 @@ export function evidenceOf(
         settled: !unsettled.includes(branch),
       }
     }),
-    differences: differencesOf(space, known),
-    duplicateRisk: isQuestion(known) ? duplicateRisk(known.subject[1]) : kind?.actsOutside === true ? 'high' : 'none',
-    advice: task?.question?.advice ?? adviceOf(known, kind, isRepeated),
-    takesPick: takesPick(known),
-    takesValue: takesValue(known),
+    differences: differencesOf(space, conflictCase),
+    duplicateRisk: isTaskEscalation(conflictCase)
+      ? duplicateRisk(conflictCase.subject[1])
+      : kind?.actsOutside === true
+        ? 'high'
+        : 'none',
+    advice: task?.question?.advice ?? adviceOf(conflictCase, kind, isRepeated),
+    takesPick: takesPick(conflictCase),
+    takesValue: takesValue(conflictCase),
     decisions: decisions.map(({ choice, agent, reason, settles, revision, time, ...dot }) => {
       return { dot: plainDot(dot), choice, agent, at: timeToMs(time), reason, settles, revision }
     }),
@@ -182,27 +205,33 @@ export function evidenceOf(
   }
 }
 
-/** Selects the most important branches: those that are neither settled nor replaced, then the newest. Keeps their order. */
-export function foremostBranches<One extends Pick<BranchEvidence, 'settled' | 'supersededBy'>>(
-  branches: readonly One[],
-  most: number,
-): readonly One[] {
-  const weight = ({ settled, supersededBy }: One): number => (settled ? 2 : 0) + (supersededBy === undefined ? 0 : 1)
+/**
+ * Selects up to `max` branches, preferring those that are neither resolved nor superseded, then the newest. Preserves
+ * their order.
+ */
+export function selectTopBranches<Item extends Pick<BranchEvidence, 'settled' | 'supersededBy'>>(
+  branches: readonly Item[],
+  max: number,
+): readonly Item[] {
+  const weight = ({ settled, supersededBy }: Item): number => (settled ? 2 : 0) + (supersededBy === undefined ? 0 : 1)
   const chosen = branches.toReversed().sort((a, b) => weight(a) - weight(b))
-  return branches.filter((branch) => chosen.indexOf(branch) < most)
+  return branches.filter((branch) => chosen.indexOf(branch) < max)
 }
 
-function adviceOf(known: Case, kind: Partial<RuleKind> | undefined, isRepeated: boolean): string {
-  if (known.contradictory) return 'Two decisions contradict each other. Agree, and decide once more.'
+function adviceOf(conflictCase: Case, kind: Partial<RuleKind> | undefined, isRepeated: boolean): string {
+  if (conflictCase.contradictory) return 'Two decisions contradict each other. Agree, and decide once more.'
   if (isRepeated) return 'This comes back again and again. Find out what causes it, and fix that.'
   return kind?.advice ?? 'Look at it on a node of a newer version.'
 }
 
 function partEvidence({ type, path, value, ...part }: BranchPart): PartEvidence {
-  return { ...part, ...placeOf({ type, path }), value: value && valueIn(value) }
+  return { ...part, ...describeLocation({ type, path }), value: value && tryDecodeValue(value) }
 }
 
-function placeOf({ type, path }: Pick<BranchPart, 'type' | 'path'>): { readonly type: string; readonly path: Value } {
+function describeLocation({ type, path }: Pick<BranchPart, 'type' | 'path'>): {
+  readonly type: string
+  readonly path: Value
+} {
   const name = type === 0 ? 'any' : (typeOf(type)?.name ?? `unknown ${type}`)
   return { type: name, path: path === '' ? null : (valueOfPath(path) ?? null) }
 }
@@ -223,9 +252,9 @@ function differencesOf(space: Pick<SpaceView, 'entry'>, { branches, ancestors, s
   for (const side of ['parts', 'beside'] as const) {
     for (const branch of branches) {
       for (const part of branch[side]) {
-        const known = cells.get(cellName(part))
-        if (known === undefined) cells.set(cellName(part), { cell: part, changes: [{ branch, part }] })
-        else known.changes.push({ branch, part })
+        const existing = cells.get(cellName(part))
+        if (existing === undefined) cells.set(cellName(part), { cell: part, changes: [{ branch, part }] })
+        else existing.changes.push({ branch, part })
       }
     }
   }
@@ -240,18 +269,18 @@ function differencesOf(space: Pick<SpaceView, 'entry'>, { branches, ancestors, s
   }
   return Array.from(cells.values(), ({ cell, changes }) => ({
     key: cell.key,
-    ...placeOf(cell),
+    ...describeLocation(cell),
     agreed: changes.length === branches.length && changes.every(({ part }) => isSameChange(part, cell)),
     before: ancestors.flatMap((ancestor): Earlier[] => {
       const part = hasDot(branches, ancestor)
         ? undefined
-        : ancestor.parts.find((one) => cellName(one) === cellName(cell))
+        : ancestor.parts.find((candidate) => cellName(candidate) === cellName(cell))
       if (part === undefined) return []
       const { agent, time } = ancestor
-      return [{ dot: plainDot(ancestor), agent, at: timeToMs(time), value: part.value && valueIn(part.value) }]
+      return [{ dot: plainDot(ancestor), agent, at: timeToMs(time), value: part.value && tryDecodeValue(part.value) }]
     }),
     branches: changes.map(({ branch, part: { act, value } }) => {
-      return { dot: plainDot(branch), act, value: value && valueIn(value) }
+      return { dot: plainDot(branch), act, value: value && tryDecodeValue(value) }
     }),
     current:
       state === 'open' && hasFields(cell.type)
@@ -261,7 +290,7 @@ function differencesOf(space: Pick<SpaceView, 'entry'>, { branches, ancestors, s
 }
 
 function currentValue(sibling: Sibling): Earlier {
-  return written(sibling, sibling.value.length > limits.caseValueBytes ? undefined : valueIn(sibling.value))
+  return written(sibling, sibling.value.length > limits.caseValueBytes ? undefined : tryDecodeValue(sibling.value))
 }
 
 function isSameChange(a: BranchPart, b: BranchPart): boolean {
@@ -270,16 +299,17 @@ function isSameChange(a: BranchPart, b: BranchPart): boolean {
 }
 
 function summaryOf({ kind, branches, subject }: Case, keys: readonly string[], says: string): string {
-  const what = listText(keys)
-  if (kind === unchecked.name)
+  const keyList = listText(keys)
+  if (kind === uncheckedMergeRule.name)
     return `Not checked by ${listText(subject.filter((name) => typeof name === 'string'))}: ${says}.`
-  if ([question, belowLog, deletedSpace, raised, meaning].some(({ name }) => name === kind)) return `${what}: ${says}.`
+  if ([question, snapshotMergeRule, deletedSpace, agentRaisedRule, meaning].some(({ name }) => name === kind))
+    return `${keyList}: ${says}.`
   const agents = [...new Set(branches.map(({ agent }) => agent))]
   const last = branches.at(-1)?.agent ?? ''
   const others = agents.filter((agent) => agent !== last)
   if (others.length > 0 && branches.every((branch, at) => at === 0 || replaces(branch, branches[at - 1] as Branch))) {
-    return `${last} acted on ${what} after ${listText(others)} had: ${says}.`
+    return `${last} acted on ${keyList} after ${listText(others)} had: ${says}.`
   }
-  const who = agents.length === 1 ? `${agents[0] ?? ''}, at ${branches.length} places,` : listText(agents)
-  return `${who} acted on ${what} without knowing of one another: ${says}.`
+  const agentList = agents.length === 1 ? `${agents[0] ?? ''}, at ${branches.length} places,` : listText(agents)
+  return `${agentList} acted on ${keyList} without knowing of one another: ${says}.`
 }

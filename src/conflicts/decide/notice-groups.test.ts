@@ -1,36 +1,36 @@
 import { expect, test } from 'vitest'
-import { groupNotices, groupOf, type Period } from './notice-groups.ts'
+import { groupNotifications, conflictGroupKey, type NotificationPeriod } from './notice-groups.ts'
 
 function items(from: number, count: number, group: string = 'field order-'): { id: string; group: string }[] {
   return Array.from({ length: count }, (_, at) => ({ id: `${from + at}`, group }))
 }
 
 test('[M21] a few notices are sent one by one, many of one group together, and none is left out', () => {
-  const periods = new Map<string, Period>()
-  const few = groupNotices(items(0, 5), periods, 0)
+  const periods = new Map<string, NotificationPeriod>()
+  const few = groupNotifications(items(0, 5), periods, 0)
   expect(few.batches.map((batch) => batch.length)).toEqual([1, 1, 1, 1, 1])
-  const more = groupNotices(items(5, 2), periods, 1)
+  const more = groupNotifications(items(5, 2), periods, 1)
   expect(more.batches.map((batch) => batch.length)).toEqual([2])
-  const storm = groupNotices(items(7, 1000), periods, 2)
+  const storm = groupNotifications(items(7, 1000), periods, 2)
   expect(storm).toMatchObject({ batches: [], wakeAt: 60_000 })
   expect(storm.later).toHaveLength(1000)
-  const after = groupNotices([...storm.later, ...items(1007, 1)], periods, 60_000)
+  const after = groupNotifications([...storm.later, ...items(1007, 1)], periods, 60_000)
   expect(after.batches.map((batch) => batch.length)).toEqual([1001])
   expect(after.later).toEqual([])
 })
 
 test('[M21] each group has a period of its own, which is forgotten when it is over', () => {
-  const periods = new Map<string, Period>()
-  groupNotices(items(0, 100), periods, 0)
-  expect(groupNotices(items(100, 1, 'field task-'), periods, 1).batches).toHaveLength(1)
-  expect(groupNotices(items(101, 1), periods, 60_000).batches.map((batch) => batch.length)).toEqual([1])
-  expect(groupNotices([], periods, 200_000).batches).toEqual([])
+  const periods = new Map<string, NotificationPeriod>()
+  groupNotifications(items(0, 100), periods, 0)
+  expect(groupNotifications(items(100, 1, 'field task-'), periods, 1).batches).toHaveLength(1)
+  expect(groupNotifications(items(101, 1), periods, 60_000).batches.map((batch) => batch.length)).toEqual([1])
+  expect(groupNotifications([], periods, 200_000).batches).toEqual([])
   expect(periods.size).toBe(0)
 })
 
 test('[M21] notices are grouped by rule and key prefix', () => {
-  expect(groupOf('field', ['order-12'])).toBe('field order-')
-  expect(groupOf('field', ['shop/order-f3a-9'])).toBe('field shop/order-')
-  expect(groupOf('field', ['tenant-7/order-12'])).toBe('field tenant-')
-  expect(groupOf('field', ['stock'])).toBe('field ')
+  expect(conflictGroupKey('field', ['order-12'])).toBe('field order-')
+  expect(conflictGroupKey('field', ['shop/order-f3a-9'])).toBe('field shop/order-')
+  expect(conflictGroupKey('field', ['tenant-7/order-12'])).toBe('field tenant-')
+  expect(conflictGroupKey('field', ['stock'])).toBe('field ')
 })

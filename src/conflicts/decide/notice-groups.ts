@@ -1,42 +1,46 @@
 /**
- * Groups notices when many conflicts arrive at once. The first few of a group are sent one by one. Later ones in the same period are
- * sent together, by rule and key prefix. No conflict is left out: a notice for many lists all of them.
+ * Batches notifications when many conflicts arrive at once. The first few of a group are sent individually. Later ones
+ * in the same period are combined by rule and key prefix. No conflict is omitted: a combined notification lists them
+ * all.
  */
 
-interface Grouped {
+interface GroupedItem {
   readonly id: string
   readonly group: string
 }
 
-/** The current period of a group, and how many notices were sent in it. */
-export interface Period {
+/** The current period of a group, and how many notifications were sent in it. */
+export interface NotificationPeriod {
   readonly fromMs: number
   readonly sent: number
 }
 
-export interface NoticeBounds {
+export interface NotificationLimits {
   readonly periodMs: number
-  /** Up to this many notices of a group are sent one by one in a period. */
+  /** Maximum notifications per group and period that are sent individually. */
   readonly mostSingle: number
 }
 
-/** A guess: people read five notices in a minute one by one. */
-export const usualNoticeBounds: NoticeBounds = { periodMs: 60_000, mostSingle: 5 }
+/** An operator can read about five separate notifications a minute. Untuned. */
+export const defaultNotificationLimits: NotificationLimits = { periodMs: 60_000, mostSingle: 5 }
 
-/** The rule and the prefix that similar keys share, from the first key: everything up to the last separator before the first digit, since ids have digits. */
-export function groupOf(rule: string, [key = '']: readonly string[]): string {
+/**
+ * Returns the key shared by similar conflicts: the rule and a prefix of the first entry key. The prefix extends to the
+ * last separator before the first digit, since ids contain digits.
+ */
+export function conflictGroupKey(rule: string, [key = '']: readonly string[]): string {
   return `${rule} ${/^\D*[-/:._]/.exec(key)?.[0] ?? ''}`
 }
 
 /**
- * Decides which notices are sent now, and which of them together. Updates `periods`. The notices in `later` wait until
+ * Decides which notifications to send now and how to batch them. Updates `periods`. Those in `later` must wait until
  * `wakeAt`.
  */
-export function groupNotices<Item extends Grouped>(
+export function groupNotifications<Item extends GroupedItem>(
   waiting: readonly Item[],
-  periods: Map<string, Period>,
+  periods: Map<string, NotificationPeriod>,
   nowMs: number,
-  { periodMs, mostSingle }: NoticeBounds = usualNoticeBounds,
+  { periodMs, mostSingle }: NotificationLimits = defaultNotificationLimits,
 ): { readonly batches: readonly (readonly Item[])[]; readonly later: readonly Item[]; readonly wakeAt: number } {
   for (const [group, { fromMs }] of periods) if (fromMs + periodMs <= nowMs) periods.delete(group)
   const batches: (readonly Item[])[] = []
@@ -45,7 +49,7 @@ export function groupNotices<Item extends Grouped>(
   for (const [group, items] of Map.groupBy(waiting, (item) => item.group)) {
     const { fromMs, sent } = periods.get(group) ?? { fromMs: nowMs, sent: 0 }
     if (sent > mostSingle) {
-      // A notice for many was sent. The rest waits for the end of the period.
+      // A combined notification was already sent. The rest wait for the end of the period.
       later.push(...items)
       wakeAt = Math.min(wakeAt, fromMs + periodMs)
       continue

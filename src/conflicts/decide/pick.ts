@@ -1,17 +1,17 @@
 /**
- * Applies a pick: the entry becomes what the picked branch wrote, and the changes of the branches that collide with it are
- * rolled back as a whole. A value that is still live is never written again, because its new timestamp would outrank later
+ * Applies a `pick` decision: the entry becomes what the picked branch wrote, and the branches that collide with it are
+ * rolled back as a whole. A value that is still live is never rewritten, because its new timestamp would outrank later
  * writes. Values from outside the case are never replaced.
  */
 import { equalBytes } from '../../base/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
-import { encodeValue, valueIn } from '../../base/msgpack.ts'
+import { encodeValue, tryDecodeValue } from '../../base/msgpack.ts'
 import { isObject } from '../../base/value.ts'
 import { cellKey, type ChangeSet, type Entry } from '../../crdt/change.ts'
 import type { Delta } from '../../crdt/delta.ts'
 import type { Dot } from '../../crdt/dot.ts'
 import { hasDot, sameDot, type Siblings } from '../../crdt/merge-cell.ts'
-import { foremost } from '../../crdt/types/all-types.ts'
+import { winningSibling } from '../../crdt/types/all-types.ts'
 import { claim, type ClaimState } from '../../crdt/types/claim.ts'
 import { dotName } from '../dots.ts'
 import { restoreAgent } from '../keys.ts'
@@ -24,7 +24,7 @@ import { loggedRemovals } from '../find/logged-removals.ts'
 import { CellSet, overlaps, type CellAddress } from './cell-set.ts'
 import { Collisions, allParts, followsAll, isInDispute, siblingsAt } from './dispute.ts'
 
-/** The origins, besides that of the picked branch, whose removals a rollback respects. Untuned. */
+/** Maximum number of origins, besides the picked branch's, whose removals a rollback respects. Untuned. */
 const maxRemovingOrigins = 16
 
 export class BranchPick {
@@ -43,21 +43,21 @@ export class BranchPick {
   readonly #branchChanges: CellSet<BranchPart>
   readonly #deltas = new Map<string, Delta | undefined>()
 
-  constructor(change: ChangeSet, space: SpaceView, known: Case, picked: Branch, { key, type }: Disputed) {
+  constructor(change: ChangeSet, space: SpaceView, conflict: Case, picked: Branch, { key, type }: Disputed) {
     this.#change = change
     this.#space = space
-    this.#case = known
+    this.#case = conflict
     this.#picked = picked
     this.#entry = space.entry(key)
     this.#type = type
     this.#changes = allParts(picked).filter((part) => part.key === key)
-    this.#losers = losersOf(space, known.branches, picked)
+    this.#losers = losersOf(space, conflict.branches, picked)
     this.#loserChanges = new CellSet(
       this.#losers.flatMap((loser) => allParts(loser).map((part) => ({ ...part, loser }))),
     )
-    this.#branchChanges = new CellSet(known.branches.flatMap(allParts))
+    this.#branchChanges = new CellSet(conflict.branches.flatMap(allParts))
     const later = Array.from(this.#entry.cells(type).all()).flatMap(([path, siblings]) =>
-      siblings.every((sibling) => isInDispute(known, sibling)) ? [] : [{ key, type, path }],
+      siblings.every((sibling) => isInDispute(conflict, sibling)) ? [] : [{ key, type, path }],
     )
     this.#later = new CellSet(later)
     // Edits of a document, or items of a list, may build on those that a deletion would remove.
@@ -72,7 +72,7 @@ export class BranchPick {
       const disputed = live.filter((sibling) => isInDispute(this.#case, sibling))
       if (isDeletion) this.#replace(cell, disputed, undefined)
       else if (cell.type === claim.id) this.#grantClaim(cell, live, disputed)
-      else if (hasFields(cell.type)) this.#settleValue(cell, live, disputed)
+      else if (hasFields(cell.type)) this.#resolveValue(cell, live, disputed)
     }
     if (!isDeletion) this.#restoreDeleted()
   }
@@ -88,19 +88,19 @@ export class BranchPick {
     return Array.from(paths, (path) => ({ key, type, path }))
   }
 
-  #settleValue(cell: CellAddress, live: Siblings, disputed: Siblings): void {
+  #resolveValue(cell: CellAddress, live: Siblings, disputed: Siblings): void {
     const others = disputed.filter((sibling) => !sameDot(sibling, this.#picked))
     if (others.length < disputed.length) return this.#replace(cell, others, undefined)
     const related = this.#changes.filter((part) => overlaps(part, cell))
     const put = related.find(({ act, path }) => act === 'put' && path === cell.path)
     if (related.length === 0) return this.#rollBack(cell, live)
-    // The picked value is gone. It returns only if a side of the case displaced it, and no other write.
+    // The picked value is gone. Restore it only if it was displaced by a side of the case and by no other write.
     const isDisplaced = put !== undefined && !this.#hasLaterWrite(cell) && this.#hasDisputedValue(cell)
     if (isDisplaced) this.#rewrite(cell, disputed, this.#picked, recordedValue(put, disputed))
     else this.#replace(cell, disputed, undefined)
   }
 
-  /** Writes the value of an earlier delta again, with its original expiry. A value that has expired does not return. */
+  /** Rewrites the value of an earlier delta with its original expiry. An expired value is not restored. */
   #rewrite(cell: CellAddress, replaced: Siblings, source: Dot, value: Uint8Array): void {
     const expires = this.#deltaAt(source)?.writes.find((write) => isAt(write, cell))?.expires ?? 0
     const hasExpired = expires > 0 && expires <= this.#change.nowMs
@@ -123,7 +123,7 @@ export class BranchPick {
     if (previous !== undefined && !this.#hasLaterWrite(cell)) this.#replace(cell, lost, previous.value)
   }
 
-  /** What a cell held before the losers wrote to it. Undefined if the log does not tell. */
+  /** Returns what a cell held before the losers wrote to it, or undefined if the log does not show it. */
   #valueBefore(last: Dot, cell: CellAddress): { readonly value: Uint8Array | undefined } | undefined {
     let firstLoser = last
     for (let dot: Dot | undefined = last; dot !== undefined;) {
@@ -143,7 +143,10 @@ export class BranchPick {
     return { value: undefined }
   }
 
-  /** Whether a change that is concurrent with a loser removed the value that this loser replaced. Undefined if the log does not tell. */
+  /**
+   * Reports whether a change concurrent with a loser removed the value that the loser replaced. Returns undefined if
+   * the log does not show it.
+   */
   #isRemovedElsewhere(cell: CellAddress, value: Dot, loser: Dot): boolean | undefined {
     const space = this.#space
     const origins = new Set([this.#picked.origin, ...space.recentOrigins(maxRemovingOrigins)])
@@ -176,16 +179,19 @@ export class BranchPick {
     }
   }
 
-  /** The picked holder keeps its fence if the claim shows it already. Otherwise it gets the next one, because fences never decrease. */
+  /**
+   * Grants the claim to the picked holder. The holder keeps its fence if it is already the visible one. Otherwise it
+   * gets the next fence, because fences never decrease.
+   */
   #grantClaim(cell: CellAddress, live: Siblings, disputed: Siblings): void {
     const granted = this.#changes.find((part) => isAt(part, cell))?.value
     if (granted === undefined || disputed.length < live.length) return
-    const tenure = valueIn(granted)
+    const tenure = tryDecodeValue(granted)
     if (!isObject(tenure)) throw new SkeinError('invalid_argument', 'resolve: the picked branch holds no claim')
-    const shown = foremost(claim.id, live)
-    const holder = shown && valueIn(shown.value)
+    const visible = winningSibling(claim.id, live)
+    const holder = visible && tryDecodeValue(visible.value)
     if (isObject(holder) && holder['owner'] === tenure['owner']) {
-      const others = disputed.filter((sibling) => sibling !== shown)
+      const others = disputed.filter((sibling) => sibling !== visible)
       return this.#replace(cell, others, undefined)
     }
     const { fence } = claim.read(this.#entry.cells(claim.id)).value as ClaimState
@@ -213,11 +219,11 @@ function isAt(part: CellAddress, { key, type, path }: CellAddress): boolean {
 }
 
 /**
- * The branches that collide with the side of the picked one. That side consists of the picked branch, those that its writer
- * had seen, and those that continue it without contradicting it or knowing a rival.
+ * Returns the branches that collide with the picked side. That side consists of the picked branch, the branches that
+ * its writer had seen, and those that continue it without contradicting it or having seen an opposing branch.
  */
 function losersOf(space: SpaceView, branches: readonly Branch[], picked: Branch): readonly Branch[] {
-  // A write that is based on an earlier version leaves values live that its node had seen.
+  // A write with `basedOn` can leave values live even though its node had seen them.
   const isLiveBeside = (branch: Branch): boolean =>
     allParts(picked).some((part) => part.act === 'put' && hasDot(siblingsAt(space, part), branch))
   const collidingWith = (side: readonly Branch[]): readonly Branch[] => {
@@ -227,19 +233,22 @@ function losersOf(space: SpaceView, branches: readonly Branch[], picked: Branch)
   const past = branches.filter(
     (branch) => branch !== picked && !isLiveBeside(branch) && followsAll(space, picked, [branch]),
   )
-  const rivals = collidingWith([picked]).filter((branch) => !past.includes(branch))
+  const opposing = collidingWith([picked]).filter((branch) => !past.includes(branch))
   const continuations = branches.filter(
     (branch) =>
-      !rivals.includes(branch) &&
+      !opposing.includes(branch) &&
       followsAll(space, branch, [picked]) &&
-      !rivals.some((rival) => followsAll(space, branch, [rival])),
+      !opposing.some((opponent) => followsAll(space, branch, [opponent])),
   )
   const side = [picked, ...past, ...continuations]
-  const follows = (branch: Branch): boolean => !rivals.includes(branch) && followsAll(space, branch, side)
+  const follows = (branch: Branch): boolean => !opposing.includes(branch) && followsAll(space, branch, side)
   return collidingWith(side).filter((branch) => !follows(branch))
 }
 
-/** The value that a branch wrote. A case omits long values; after crossed picks, such a value is live as a restored copy. */
+/**
+ * Returns the value that a branch wrote. A case omits long values; after crossed picks, such a value is live as a
+ * restored copy.
+ */
 function recordedValue({ value, cutBytes }: BranchPart, live: Siblings): Uint8Array {
   if (value !== undefined) return value
   const copies = live.filter((sibling) => sibling.agent === restoreAgent && sibling.value.length === cutBytes)

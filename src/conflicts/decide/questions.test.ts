@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { addTask, beginAttempt, endAttempt, loseAttempt, type TaskEntry } from '../../tasks/attempts.ts'
-import { decideTask, takeBack } from '../../tasks/decisions.ts'
+import { decideTask, compensateStep } from '../../tasks/decisions.ts'
 import { phaseOf } from '../../tasks/phase.ts'
-import { taskIn } from '../../tasks/task.ts'
+import { parseTask } from '../../tasks/task.ts'
 import { record } from '../../crdt/types/record.ts'
 import { History, type Site } from '../../../test/support/conflicts/conflicts.test-kit.ts'
 import { taskEntry } from './questions.ts'
@@ -28,7 +28,7 @@ function fail(site: Site, attempt: string = begin(site)): void {
 }
 
 function phase(site: Site): string | undefined {
-  const task = taskIn(record.read(site.space.entry(key).cells(record.id)))
+  const task = parseTask(record.read(site.space.entry(key).cells(record.id)))
   return task && phaseOf(task).kind
 }
 
@@ -279,7 +279,7 @@ test('[WF3] a step that waits for an approval is dropped with its workflow', () 
     addTask(entry, { input: 'pay', approve: true })
     entry.set({ for: { 'hire/1': true } })
   })
-  change(left, (entry) => void takeBack(entry, 'hire/1', { agent: 'eve', nowMs: 5 }))
+  change(left, (entry) => void compensateStep(entry, 'hire/1', { agent: 'eve', nowMs: 5 }))
   expect(phase(left)).toBe('dropped')
 })
 
@@ -334,7 +334,7 @@ test('[TA18] two people who answer differently on two sides of a cut are asked t
   change(left, (entry) => void addTask(entry, { input: null, ask }))
   history.heal()
   const result = (site: Site): unknown => {
-    const task = taskIn(record.read(site.space.entry(key).cells(record.id)))
+    const task = parseTask(record.read(site.space.entry(key).cells(record.id)))
     const now = task && phaseOf(task)
     return now?.kind === 'done' ? now.result : now?.kind
   }

@@ -1,14 +1,14 @@
 /** Validates a choice against its case, and stages the changes that it makes to the entries. */
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import { aboutEntry } from '../../base/located.ts'
+import { withEntryContext } from '../../base/located.ts'
 import { encodeValue } from '../../base/msgpack.ts'
 import { isObject } from '../../base/value.ts'
 import { cellKey, type ChangeSet } from '../../crdt/change.ts'
 import { hasDot, sameDot, type Sibling } from '../../crdt/merge-cell.ts'
 import { claim } from '../../crdt/types/claim.ts'
 import { record } from '../../crdt/types/record.ts'
-import { operationCalled, typeCalled, typeOf } from '../../crdt/types/all-types.ts'
+import { requireOperation, requireType, typeOf } from '../../crdt/types/all-types.ts'
 import { keysOf, type Case } from '../record/case.ts'
 import { areOperations, decisionKinds, type Choice, type EntryOperation } from '../record/choice.ts'
 import { checkRescueChoice, isDeletedSpace } from '../record/rescued.ts'
@@ -20,11 +20,11 @@ import { overlaps, type CellAddress } from './cell-set.ts'
 import { disputedCells, followsAll, isInDispute, isOverwritten } from './dispute.ts'
 import { BranchPick } from './pick.ts'
 import { reference } from '../rules/reference.ts'
-import { isQuestion } from './questions.ts'
+import { isTaskEscalation } from './questions.ts'
 
 type NamedView = SpaceView & { readonly name: string }
 
-function wrong(message: string): SkeinError {
+function invalidChoice(message: string): SkeinError {
   return new SkeinError('invalid_argument', `resolve: ${message}`)
 }
 
@@ -33,72 +33,74 @@ export function checkRevision({ id, revision }: Case, seen: string): void {
   throw new SkeinError('conflict_changed', `conflict ${id} is at revision ${revision}`, { id, revision })
 }
 
-/** Checks whether a choice, which comes from outside, fits the case. */
-export function checkChoice(known: Case, choice: Choice): void {
+/** Validates an untrusted choice against its case. */
+export function checkChoice(conflict: Case, choice: Choice): void {
   const { kind, branch, value, operations, action } = choice
-  const { target } = known
-  if (!decisionKinds.includes(kind)) throw wrong(`kind must be one of ${decisionKinds.join(', ')}`)
-  if (isDeletedSpace(known)) checkRescueChoice(choice)
-  if (isQuestion(known)) {
-    // A number is the answer `1`, as a command line reads it.
+  const { target } = conflict
+  if (!decisionKinds.includes(kind)) throw invalidChoice(`kind must be one of ${decisionKinds.join(', ')}`)
+  if (isDeletedSpace(conflict)) checkRescueChoice(choice)
+  if (isTaskEscalation(conflict)) {
+    // A command line parses an answer such as `1` as a number.
     if (kind === 'write' && (typeof value === 'string' || typeof value === 'number')) return
-    throw wrong('a question is decided by `write`, with one of the answers of its task as the value')
+    throw invalidChoice('a question is decided by `write`, with one of the answers of its task as the value')
   }
   if (kind !== 'compensate' && (kind === 'pick') !== (branch !== undefined)) {
-    throw wrong('a branch is given for pick, perhaps for compensate, and only there')
+    throw invalidChoice('a branch is given for pick, perhaps for compensate, and only there')
   }
   if ((kind === 'write') !== (value !== undefined || operations !== undefined)) {
-    throw wrong('a value or operations are given for write, and only there')
+    throw invalidChoice('a value or operations are given for write, and only there')
   }
   if ((kind === 'compensate') !== (action !== undefined)) {
-    throw wrong('an action is given for compensate, and only there')
+    throw invalidChoice('an action is given for compensate, and only there')
   }
-  if (branch !== undefined && !hasDot(known.branches, branch)) {
-    throw wrong(`${dotName(branch)} is no branch of this conflict`)
+  if (branch !== undefined && !hasDot(conflict.branches, branch)) {
+    throw invalidChoice(`${dotName(branch)} is no branch of this conflict`)
   }
-  if (kind === 'pick' && !takesPick(known)) {
-    throw wrong(
+  if (kind === 'pick' && !takesPick(conflict)) {
+    throw invalidChoice(
       'its sides are not about one value, so none can replace the others; decide with operations (`--write`), or dismiss it',
     )
   }
   if (kind !== 'write') return
   if (operations !== undefined) {
-    if (value !== undefined) throw wrong('give a value or operations, not both')
-    return checkOperations(known, operations)
+    if (value !== undefined) throw invalidChoice('give a value or operations, not both')
+    return checkOperations(conflict, operations)
   }
-  if (target?.type === claim.id) throw wrong('a claim cannot be written; pick one of the holders')
-  if (!takesValue(known)) throw wrong(`a conflict of ${known.kind} is about no single value; write operations`)
-  if (target?.type === record.id && isObject(value)) throw wrong('the fields of a record are written one by one')
+  if (target?.type === claim.id) throw invalidChoice('a claim cannot be written; pick one of the holders')
+  if (!takesValue(conflict))
+    throw invalidChoice(`a conflict of ${conflict.kind} is about no single value; write operations`)
+  if (target?.type === record.id && isObject(value))
+    throw invalidChoice('the fields of a record are written one by one')
   encodeValue(value)
 }
 
-function checkOperations(known: Case, operations: readonly EntryOperation[]): void {
+function checkOperations(conflict: Case, operations: readonly EntryOperation[]): void {
   if (!areOperations(operations) || operations.length > limits.transactOperations) {
-    throw wrong(`operations are a list of 1 to ${limits.transactOperations} objects with key and op`)
+    throw invalidChoice(`operations are a list of 1 to ${limits.transactOperations} objects with key and op`)
   }
-  // A parent that is missing is in no branch if its deletion has left the log.
-  const keys: readonly unknown[] = [...keysOf(known), ...(known.kind === reference.name ? known.subject : [])]
+  // A missing parent appears in no branch if its deletion has been pruned from the log.
+  const keys: readonly unknown[] = [...keysOf(conflict), ...(conflict.kind === reference.name ? conflict.subject : [])]
   for (const { key, type, op, ifMatch } of operations) {
-    if (ifMatch !== undefined) throw wrong('a decision is based on a revision, so it takes no ifMatch')
-    if (!keys.includes(key)) throw wrong(`${key} is not involved in this conflict`)
-    if (type !== undefined || op !== 'delete') operationCalled(typeCalled(type), op)
+    if (ifMatch !== undefined) throw invalidChoice('a decision is based on a revision, so it takes no ifMatch')
+    if (!keys.includes(key)) throw invalidChoice(`${key} is not involved in this conflict`)
+    if (type !== undefined || op !== 'delete') requireOperation(requireType(type), op)
   }
   encodeValue(operations)
 }
 
-function operate(change: ChangeSet, space: NamedView, { key, type, op, ...args }: EntryOperation): void {
+function applyOperation(change: ChangeSet, space: NamedView, { key, type, op, ...args }: EntryOperation): void {
   const entry = space.entry(key)
   if (type === undefined) return change.delete(entry, typeOf)
-  const called = typeCalled(type)
-  const operation = operationCalled(called, op)
+  const crdtType = requireType(type)
+  const operation = requireOperation(crdtType, op)
   try {
-    change.run(entry, called, operation, args, 0, typeOf)
+    change.run(entry, crdtType, operation, args, 0, typeOf)
   } catch (error) {
-    throw aboutEntry(error, type, key, space.name)
+    throw withEntryContext(error, type, key, space.name)
   }
 }
 
-/** What a pick is about: the cell or entry that the rule named, or the only cell that all branches wrote. */
+/** Returns the target of a pick: the cell or entry that the rule named, or the only cell that all branches wrote. */
 function targetOf({ target, branches }: Case): Disputed | undefined {
   if (target !== undefined) return target
   const parts = branches.flatMap((branch) => branch.parts)
@@ -112,49 +114,52 @@ function targetOf({ target, branches }: Case): Disputed | undefined {
 }
 
 /** Whether one of the branches can replace all others. */
-export function takesPick(known: Case): boolean {
-  return !isQuestion(known) && !isDeletedSpace(known) && targetOf(known) !== undefined
+export function takesPick(conflict: Case): boolean {
+  return !isTaskEscalation(conflict) && !isDeletedSpace(conflict) && targetOf(conflict) !== undefined
 }
 
 /** Whether the case is about a single value that can be written. A decision about a claim can only pick one of its holders. */
-export function takesValue(known: Case): boolean {
-  return isQuestion(known) || valueCellOf(known) !== undefined
+export function takesValue(conflict: Case): boolean {
+  return isTaskEscalation(conflict) || valueCellOf(conflict) !== undefined
 }
 
-/** The cell that `write` sets. Undefined if the branches also collide in other fields, which one value cannot settle. */
-function valueCellOf(known: Case): CellAddress | undefined {
-  const { key, type, path } = known.target ?? {}
+/**
+ * Returns the cell that `write` sets, or undefined if the branches also collide in other fields, which one value cannot
+ * resolve.
+ */
+function valueCellOf(conflict: Case): CellAddress | undefined {
+  const { key, type, path } = conflict.target ?? {}
   if (key === undefined || type === undefined || path === undefined || type === claim.id) return undefined
   const cell = { key, type, path }
-  return disputedCells(known).every((other) => overlaps(other, cell)) ? cell : undefined
+  return disputedCells(conflict).every((other) => overlaps(other, cell)) ? cell : undefined
 }
 
-/** Stages the changes of a decision. They replace no value whose writer had seen all branches. */
-export function settle(change: ChangeSet, space: NamedView, known: Case, choice: Choice): void {
+/** Stages the changes of a decision. They never replace a value whose writer had seen all branches. */
+export function stageDecision(change: ChangeSet, space: NamedView, conflict: Case, choice: Choice): void {
   if (choice.kind === 'pick') {
-    const picked = known.branches.find((branch) => choice.branch !== undefined && sameDot(branch, choice.branch))
-    const target = targetOf(known)
-    if (picked === undefined || target === undefined || isOverwritten(space, known)) return
-    return new BranchPick(change, space, known, picked, target).apply()
+    const picked = conflict.branches.find((branch) => choice.branch !== undefined && sameDot(branch, choice.branch))
+    const target = targetOf(conflict)
+    if (picked === undefined || target === undefined || isOverwritten(space, conflict)) return
+    return new BranchPick(change, space, conflict, picked, target).apply()
   }
-  for (const operation of choice.operations ?? []) operate(change, space, operation)
-  const cell = choice.kind === 'write' && choice.operations === undefined ? valueCellOf(known) : undefined
-  if (cell !== undefined) writeValue(change, space, known, cell, encodeValue(choice.value))
+  for (const operation of choice.operations ?? []) applyOperation(change, space, operation)
+  const cell = choice.kind === 'write' && choice.operations === undefined ? valueCellOf(conflict) : undefined
+  if (cell !== undefined) writeValue(change, space, conflict, cell, encodeValue(choice.value))
 }
 
-function writeValue(change: ChangeSet, space: SpaceView, known: Case, cell: CellAddress, value: Uint8Array): void {
+function writeValue(change: ChangeSet, space: SpaceView, conflict: Case, cell: CellAddress, value: Uint8Array): void {
   const entry = space.entry(cell.key)
   const related = Array.from(entry.cells(cell.type).all()).filter(([path]) => overlaps({ ...cell, path }, cell))
   const isLater = (sibling: Sibling): boolean =>
-    !isInDispute(known, sibling) && followsAll(space, sibling, known.branches)
-  if (isOverwritten(space, known) || related.some(([, siblings]) => siblings.some(isLater))) {
-    throw wrong(
+    !isInDispute(conflict, sibling) && followsAll(space, sibling, conflict.branches)
+  if (isOverwritten(space, conflict) || related.some(([, siblings]) => siblings.some(isLater))) {
+    throw invalidChoice(
       `${cell.key} was changed by a writer that had seen all sides; dismiss the conflict, or write to the entry`,
     )
   }
   change.repair(entry, cellKey(cell.type, cell.path), [], value, 0)
   for (const [path, siblings] of related) {
-    const disputed = siblings.filter((sibling) => isInDispute(known, sibling))
+    const disputed = siblings.filter((sibling) => isInDispute(conflict, sibling))
     const written = path === cell.path ? value : undefined
     if (disputed.length > 0) change.repair(entry, cellKey(cell.type, path), disputed, written, 0)
   }

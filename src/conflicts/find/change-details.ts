@@ -1,4 +1,4 @@
-/** Values that the delta which is being applied deletes or replaces. The delta itself does not contain them. */
+/** Collects the values that the delta being applied deletes or replaces, which the delta itself does not contain. */
 import { limits } from '../../base/limits.ts'
 import { cellKey } from '../../crdt/change.ts'
 import { hasDot, type Sibling, type Siblings } from '../../crdt/merge-cell.ts'
@@ -36,10 +36,10 @@ export class ChangeDetails {
     return details
   }
 
-  /** Collects no more than these rules need. */
+  /** Returns an observer that collects only what these rules need. */
   collectFor(rules: readonly ConflictRule[]): SpaceObserver {
     const hasDeletion = rules.some(({ kind }) => kind === deletion)
-    // A snapshot of a text clears the cells of the edits that it folds.
+    // A text snapshot clears the cells of the edits that it compacts.
     const needsCleared = hasDeletion || rules.some(({ kind }) => kind === textOverlap)
     const wrote = (write: CellWrite, before: Siblings): void => {
       const { key, type, path, supersedes } = write
@@ -72,16 +72,16 @@ export function withDeletedValues(finding: Finding, deleted: readonly DeletedVal
   const { key, type } = target
   // In these types each origin has its own account, so another origin cannot restore a value.
   if (typeOf(type)?.countsByOrigin === true) return undefined
-  const siblings = deleted.filter((one) => one.key === key).map(({ sibling }) => sibling)
+  const siblings = deleted.filter((candidate) => candidate.key === key).map(({ sibling }) => sibling)
   const ofType = siblings.filter(({ name }) => name.charCodeAt(0) === type)
   const sizeBytes = ofType.reduce((sum, { name, value }) => sum + name.length + value.length + writerBytes, 0)
   if (ofType.length === 0 || sizeBytes > limits.caseClearedBytes) return undefined
   const ancestors = new Map<string, Ancestor>(finding.ancestors)
   for (const { origin, seq, agent, time, name, value } of ofType) {
     const dot = dotName({ origin, seq })
-    const known = ancestors.get(dot)?.parts ?? []
+    const existing = ancestors.get(dot)?.parts ?? []
     const part = { key, type, path: name.slice(1), act: 'put', value: value.slice(), cutBytes: 0, over: [] }
-    const others = known.filter((one) => one.key !== key || cellKey(one.type, one.path) !== name)
+    const others = existing.filter((earlier) => earlier.key !== key || cellKey(earlier.type, earlier.path) !== name)
     ancestors.set(dot, { origin, seq, agent, time, parts: [...others, part] })
   }
   return { ...finding, ancestors }

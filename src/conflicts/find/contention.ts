@@ -1,9 +1,9 @@
 /**
- * Tells cheaply whether a delta may be concurrent with another change of its entries. Most deltas of a busy fleet are
- * concurrent with something, but with changes of other entries, and need no comparison.
+ * A cheap filter that tells whether a delta may be concurrent with another change to the same entries. Most deltas in a
+ * busy fleet are concurrent with something, but only with changes to other entries, and need no comparison.
  *
- * It remembers the latest changes of recently written keys. Tracking starts when writers first miss each other, and stops
- * when they no longer do. A delta that is concurrent with untracked changes counts as contended.
+ * It tracks the latest changes to recently written keys. Tracking starts when writers first become concurrent, and
+ * stops when they no longer are. A delta that is concurrent with untracked changes counts as contended.
  */
 import type { Delta } from '../../crdt/delta.ts'
 import type { Dot, OriginId, ReadonlyVector, Seen } from '../../crdt/dot.ts'
@@ -53,13 +53,15 @@ export class Contention {
     this.#covered.clear()
   }
 
-  /** Records an applied delta. The result is never lower than the truth. */
+  /**
+   * Records an applied delta and returns its contention level, which may be overestimated but is never underestimated.
+   */
   observe(delta: Delta, isOwn: boolean): ContentionLevel {
     const { history, vector, logs } = this.#space
     const { origin } = delta
     if (this.#idleDeltas++ > maxIdleDeltas && this.#young !== undefined) this.reset()
     let isUntracked = false
-    // Listing what a writer lacks costs more than all the rest, so it is done now and then.
+    // Listing what a writer has not seen costs more than everything else here, so it is done only occasionally.
     if (!isOwn && (!this.#covered.has(origin) || this.#idleDeltas > maxIdleDeltas / 2)) {
       const unseen = history.unseenBy(origin)
       if (unseen.length > 0) this.#idleDeltas = 0
@@ -93,7 +95,7 @@ export class Contention {
       const hash = this.#space.entry(key).hash >>> 2
       if (!isSameKey && advance(young.changes, old?.changes, hash, delta, seen)) {
         isContended = true
-        hasRemoval ||= unseenIn(young.removals.get(hash) ?? old?.removals.get(hash), delta, seen) !== undefined
+        hasRemoval ||= unseenHeads(young.removals.get(hash) ?? old?.removals.get(hash), delta, seen) !== undefined
       }
       if (value !== undefined) continue
       hasRemoval = true
@@ -117,7 +119,7 @@ function advance(
   seen: Seen | undefined,
 ): boolean {
   const first = heads.get(key)
-  const next = seen && unseenIn(first ?? older?.get(key), dot, seen)
+  const next = seen && unseenHeads(first ?? older?.get(key), dot, seen)
   if (first === undefined) heads.set(key, { origin: dot.origin, seq: dot.seq, next })
   else {
     first.origin = dot.origin
@@ -127,8 +129,8 @@ function advance(
   return next !== undefined
 }
 
-/** A copy of the heads that the writer of `dot` had not seen. */
-function unseenIn(heads: Head | undefined, dot: Dot, seen: Seen | undefined): Head | undefined {
+/** Returns a copy of the heads that the writer of `dot` had not seen. */
+function unseenHeads(heads: Head | undefined, dot: Dot, seen: Seen | undefined): Head | undefined {
   if (seen === undefined) return undefined
   let unseen: Head | undefined
   for (let head = heads; head !== undefined; head = head.next) {

@@ -1,8 +1,8 @@
-/** A delta and what it touches, computed once for each rule that asks. */
+/** A delta and what it touches, computed lazily and cached per rule. */
 import { SkeinError } from '../../base/errors.ts'
 import { none } from '../../base/short-lists.ts'
 import type { Edits } from '../rules/edits.ts'
-import { isExcepted, type ConflictRule, type Rival, type Touch } from '../rules/rule.ts'
+import { isExcepted, type ConflictRule, type ConcurrentWrite, type Touch } from '../rules/rule.ts'
 
 export class DeltaTouches {
   readonly edits: Edits
@@ -38,7 +38,7 @@ export class DeltaTouches {
   }
 }
 
-/** Undefined if the rule cannot read what the delta wrote. */
+/** Returns what a delta touches under a rule, or undefined if the rule cannot read what the delta wrote. */
 export function touchesOf(edits: Edits, rule: ConflictRule): readonly Touch[] | undefined {
   try {
     const touches = rule.kind.touches(edits, rule)
@@ -51,7 +51,7 @@ export function touchesOf(edits: Edits, rule: ConflictRule): readonly Touch[] | 
 }
 
 /** A touch that may conflict with another one, together with its whole delta. */
-export interface Candidate extends Rival {
+export interface Candidate extends ConcurrentWrite {
   readonly of: DeltaTouches
 }
 

@@ -1,6 +1,7 @@
 /**
- * Finds conflicts when a delta is applied. If its writer had not seen everything that is here, its touches are compared with those of the
- * deltas that it had not seen. Some rules also compare a write with what its node knew, because an agent may act on older information.
+ * Detects conflicts as deltas are applied. If a delta's writer had not seen everything on this node, the delta's
+ * touches are compared with those of the concurrent deltas. Some rules also compare a write with writes that its node
+ * already had, because an agent may act on a stale read.
  */
 import { limits } from '../../base/limits.ts'
 import { none } from '../../base/short-lists.ts'
@@ -11,31 +12,34 @@ import { covers, type Dot, type ReadonlyVector } from '../../crdt/dot.ts'
 import type { CaseHead } from '../record/case.ts'
 import { isDecision } from '../record/case-cells.ts'
 import { DeltaTouches, candidateOf, touchesOf, type Candidate } from './delta-touches.ts'
-import { Edits, deltasBehind, type LiveCell } from '../rules/edits.ts'
+import { Edits, rebuildDeltas, type LiveCell } from '../rules/edits.ts'
 import type { Finding } from '../record/finding.ts'
 import { FindingBuilder, type RecordedCases } from './finding-builder.ts'
-import { rivalValuesOf } from '../rules/rival-values.ts'
+import { readConcurrentValues } from '../rules/rival-values.ts'
 import type { ConflictRule, RuleKind, Touch } from '../rules/rule.ts'
 import { hadSeen, type SpaceView, type Unseen } from '../rules/space-view.ts'
 import { deletion } from '../rules/deletion.ts'
 import type { ContentionLevel } from './contention.ts'
 import { Removals } from './removals.ts'
 import { liveWritesSince, unseenChanges } from './unseen-changes.ts'
-import { Window } from './window.ts'
+import { DeltaWindow } from './window.ts'
 
-/** Cells of an entry that are searched for values whose deltas have left the log. A guess: most records have fewer. */
-const liveCells = 1024
-/** Hot keys whose full cases are remembered. Untuned. */
-const fullCasesKept = 4096
+/**
+ * Maximum cells of an entry that are searched for values whose deltas have been pruned from the log. Most records have
+ * fewer. Untuned.
+ */
+const maxLiveCells = 1024
+/** Maximum number of hot keys whose full cases are cached. Untuned. */
+const maxCachedFullCases = 4096
 
-export class Finder {
+export class ConflictDetector {
   readonly #space: SpaceView
   readonly #rules: readonly ConflictRule[]
   readonly #recorded: RecordedCases
-  readonly #window: Window
+  readonly #window: DeltaWindow
   /** Rules that compare a write with what its writer had read. */
-  readonly #reading: readonly ConflictRule[]
-  /** Every rule compares only changes of one entry. */
+  readonly #readingRules: readonly ConflictRule[]
+  /** True if every rule compares only changes to the same entry. */
   readonly #isPerEntry: boolean
   /** The ids of cases that were found to be full, by key and rule. */
   readonly #fullCases = new Map<string, Map<ConflictRule, string>>()
@@ -45,23 +49,23 @@ export class Finder {
     this.#space = space
     this.#rules = rules
     this.#recorded = recorded
-    this.#reading = rules.filter(({ kind }) => kind.readings !== undefined)
+    this.#readingRules = rules.filter(({ kind }) => kind.readings !== undefined)
     this.#isPerEntry = rules.every(({ kind }) => kind.isPerEntry === true)
-    this.#window = new Window(space, rules)
+    this.#window = new DeltaWindow(space, rules)
     this.removals = new Removals(space)
   }
 
-  /** The number of comparisons that were impossible, because one side had left the log. */
+  /** The number of comparisons that could not be made because one side had been pruned from the log. */
   get missed(): number {
     return this.#window.missed
   }
 
-  /** Call this when the logs have changed in another way than by a new delta. */
+  /** Drops cached deltas. Call this when the logs change other than by a new delta. */
   forget(): void {
     this.#window.clear()
   }
 
-  /** Finds the conflicts of a delta from another node. */
+  /** Detects the conflicts of a remote delta. */
   applied(delta: Delta, contention: ContentionLevel): readonly Finding[] {
     if (this.#isPerEntry && (contention === 'none' || (contention === 'puts' && this.#isSaturated(delta)))) {
       this.#window.idle()
@@ -80,18 +84,21 @@ export class Finder {
   }
 
   /**
-   * Finds the conflicts of a delta that was written here. The node had seen everything, but the agent may have acted on what it read
-   * earlier.
+   * Detects the conflicts of a local delta. The node had seen everything, but the agent may have acted on an earlier
+   * read.
    */
   wrote(delta: Delta): readonly Finding[] {
     const isNext = this.#window.isNext(delta)
-    if (this.#reading.length === 0 && !isNext) return none
+    if (this.#readingRules.length === 0 && !isNext) return none
     const edits = new Edits(delta)
     if (isNext) this.#window.follow(edits, this.#window.touches(edits))
     return this.#compareWithKnown(edits)
   }
 
-  /** Whether no rule can add anything about this delta, which is concurrent with no removal. That is the state of a hot key. */
+  /**
+   * Reports whether every rule that applies to this delta already has a full case, as happens on a hot key. The delta
+   * must not be concurrent with a removal.
+   */
   #isSaturated(delta: Delta): boolean {
     if (this.#fullCases.size === 0) return false
     const edits = new Edits(delta)
@@ -106,7 +113,7 @@ export class Finder {
   }
 
   #noteFullCase(rule: ConflictRule, key: string, id: string): void {
-    if (this.#fullCases.size >= fullCasesKept) this.#fullCases.clear()
+    if (this.#fullCases.size >= maxCachedFullCases) this.#fullCases.clear()
     this.#fullCases.set(key, (this.#fullCases.get(key) ?? new Map<ConflictRule, string>()).set(rule, id))
   }
 
@@ -115,7 +122,7 @@ export class Finder {
     const context = this.#space.seen(delta.origin)
     this.#window.want(unseen)
     const seen = (dot: Dot): boolean => hadSeen(delta, context, dot)
-    const live = this.#isCut(unseen) ? new Map<string, readonly DeltaTouches[]>() : undefined
+    const live = this.#isPruned(unseen) ? new Map<string, readonly DeltaTouches[]>() : undefined
     let builder: FindingBuilder | undefined
     let left: number = limits.deltaPairs
     for (const [at, rule] of this.#rules.entries()) {
@@ -127,17 +134,17 @@ export class Finder {
         builder ??= new FindingBuilder(this.#space, this.#recorded, edits)
         const others = all.length > left ? all.slice(0, left) : all
         left -= others.length
-        const isFound = this.#judge(builder, rule, others, candidateOf(touch, builder.own))
+        const isFound = this.#evaluate(builder, rule, others, candidateOf(touch, builder.own))
         const fullId = rule.kind.isPerEntry === true ? builder.takeFull() : undefined
         if (fullId !== undefined) this.#noteFullCase(rule, touch.key, fullId)
-        // A conflict may be among the candidates that were left out. Once one was found, more would say nothing new.
+        // The skipped candidates may contain a conflict. Once one has been found, further ones add nothing.
         if (others.length < all.length || (!isFound && all.length >= limits.casePairs)) this.#window.missed++
       }
     }
     return builder?.findings() ?? none
   }
 
-  #judge(builder: FindingBuilder, rule: ConflictRule, others: readonly Candidate[], own: Candidate): boolean {
+  #evaluate(builder: FindingBuilder, rule: ConflictRule, others: readonly Candidate[], own: Candidate): boolean {
     const { kind } = rule
     const verdicts = kind.judgeAll?.(others, own, rule, this.#space)
     let isFound = false
@@ -150,16 +157,16 @@ export class Finder {
     return isFound
   }
 
-  /** Whether deltas that an origin had not seen at its last write have left the log. */
+  /** Reports whether deltas that an origin had not seen at its last write have been pruned from the log. */
   lacksLog({ origin }: Dot): boolean {
-    return this.#isCut(this.#space.unseen(origin))
+    return this.#isPruned(this.#space.unseen(origin))
   }
 
-  #isCut(unseen: readonly Unseen[]): boolean {
+  #isPruned(unseen: readonly Unseen[]): boolean {
     return unseen.some(([origin, from]) => from < this.#space.floor(origin))
   }
 
-  /** Touches of the same thing by deltas that have left the log, rebuilt from the values that the entry still has. */
+  /** Returns touches of the same bucket by pruned deltas, rebuilt from the values that the entry still holds. */
   #liveCandidates(
     byKey: Map<string, readonly DeltaTouches[]>,
     rule: ConflictRule,
@@ -167,7 +174,8 @@ export class Finder {
     seen: (dot: Dot) => boolean,
   ): readonly Candidate[] {
     const { key, bucket } = touch
-    const isCompared = (one: Touch): boolean => rule.kind.sort === undefined || rule.kind.sort(one) !== undefined
+    const isCompared = (candidate: Touch): boolean =>
+      rule.kind.sort === undefined || rule.kind.sort(candidate) !== undefined
     if (!isCompared(touch)) return none
     let deltas = byKey.get(key)
     if (deltas === undefined) {
@@ -176,33 +184,33 @@ export class Finder {
     }
     return deltas.flatMap((delta) => {
       const touches = delta.in(rule, bucket).filter(isCompared)
-      return touches.map((one) => candidateOf(one, delta))
+      return touches.map((match) => candidateOf(match, delta))
     })
   }
 
-  /** What an entry still shows of deltas that have left the log and that a writer had not seen. */
+  /** Rebuilds, from an entry's live values, the pruned deltas that a writer had not seen. */
   #liveDeltas(key: string, seen: (dot: Dot) => boolean): readonly Delta[] {
     const isLost = (dot: Dot): boolean => !seen(dot) && this.#space.body(dot) === undefined
     const entry = this.#space.entry(key)
     const cells: LiveCell[] = []
     for (const type of entry.types()) {
-      let room = liveCells
+      let remaining = maxLiveCells
       for (const [path, siblings] of entry.cells(type).all()) {
-        if (room-- === 0) break
+        if (remaining-- === 0) break
         cells.push({ key, type, path, siblings: siblings.filter(isLost) })
       }
     }
-    return deltasBehind(cells)
+    return rebuildDeltas(cells)
   }
 
   /**
-   * Compares a delta with writes that its node had seen, but its writer perhaps had not. Only the node where it wrote checks the versions
-   * that the writer had read.
+   * Compares a delta with writes that its node had seen but its writer may not have. Only the node that accepted the
+   * write checks the versions that the writer had read.
    */
   #compareWithKnown(edits: Edits): readonly Finding[] {
     const { delta } = edits
-    // The author of a decision has seen the case, and repeats values of others.
-    if (this.#reading.length === 0 || isDecision(delta)) return none
+    // The author of a decision has seen the case, and may repeat other writers' values.
+    if (this.#readingRules.length === 0 || isDecision(delta)) return none
     const builder = new FindingBuilder(this.#space, this.#recorded, edits)
     let left: number = limits.deltaPairs
     const compare = (rule: ConflictRule, touch: Touch, dots: readonly Dot[]): void => {
@@ -210,13 +218,13 @@ export class Finder {
       for (const dot of dots) {
         const other = sameDot(dot, delta) ? builder.own : builder.deltaAt(dot)
         if (other === builder.own) continue
-        const all = other?.in(rule, touch.bucket).map((one) => candidateOf(one, other)) ?? none
+        const all = other?.in(rule, touch.bucket).map((otherTouch) => candidateOf(otherTouch, other)) ?? none
         if (other === undefined || all.length > left) this.#window.missed++
-        this.#judge(builder, rule, all.slice(0, left), own)
+        this.#evaluate(builder, rule, all.slice(0, left), own)
         left = Math.max(0, left - all.length)
       }
     }
-    for (const rule of this.#reading) {
+    for (const rule of this.#readingRules) {
       for (const { touch, key, saw } of rule.kind.readings?.(edits, rule) ?? none) {
         compare(rule, touch, this.#changesSince(key, saw, builder))
       }
@@ -224,31 +232,31 @@ export class Finder {
     return builder.findings()
   }
 
-  /** Whether the writers have come to the same value, so that nothing is left to decide. */
+  /** Reports whether the writers have converged on the same value, leaving nothing to decide. */
   agree({ rule: name, target }: CaseHead): boolean {
-    const rule = this.#rules.find((one) => one.name === name)
+    const rule = this.#rules.find((candidate) => candidate.name === name)
     if (rule?.kind.agree === undefined || target?.path === undefined) return false
     const { key, type, path } = target
-    const rivals = rivalValuesOf(this.#space, { key, type, path })
-    return rivals.length > 0 && rule.kind.agree(rivals, rule)
+    const values = readConcurrentValues(this.#space, { key, type, path })
+    return values.length > 0 && rule.kind.agree(values, rule)
   }
 
   /**
-   * The writes to an entry since somebody read it, the newest first. If there are none, but a value that was read is gone, the delta that
-   * removed the value.
+   * Returns the writes to an entry since the read described by `saw`, newest first. If there are none but a value that
+   * was read is gone, returns the delta that removed it.
    */
   #changesSince(key: string, saw: ReadonlyVector, builder: FindingBuilder): readonly Dot[] {
     const { later, remaining } = liveWritesSince(this.#space.entry(key), saw)
     if (later.length === 0) {
       const removal = this.removals.of(key).at(-1)
-      const isLess = [...saw].some(([origin, seq]) => (remaining.get(origin) ?? 0) < seq)
-      return isLess && removal !== undefined && !covers(saw, removal) ? [removal] : none
+      const isValueGone = [...saw].some(([origin, seq]) => (remaining.get(origin) ?? 0) < seq)
+      return isValueGone && removal !== undefined && !covers(saw, removal) ? [removal] : none
     }
-    return this.#provided(key, saw, later.slice(0, limits.caseBranches), builder)
+    return this.#rebuildPruned(key, saw, later.slice(0, limits.caseBranches), builder)
   }
 
-  /** Returns the changes, after rebuilding those that have left the log from their live values. */
-  #provided(key: string, saw: ReadonlyVector, changes: readonly Dot[], builder: FindingBuilder): readonly Dot[] {
+  /** Rebuilds any pruned deltas among `changes` from their live values, and returns `changes`. */
+  #rebuildPruned(key: string, saw: ReadonlyVector, changes: readonly Dot[], builder: FindingBuilder): readonly Dot[] {
     if (changes.some((dot) => this.#space.body(dot) === undefined)) {
       builder.provide(this.#liveDeltas(key, (dot) => covers(saw, dot)))
     }
@@ -256,8 +264,8 @@ export class Finder {
   }
 
   /**
-   * Finds the conflicts of an own delta with the changes that came after the reads on which it is based. Its context
-   * covers these changes, so no other node compares them.
+   * Detects conflicts between a local delta and the changes that followed the reads on which it is based. Its causal
+   * context covers those changes, so no other node compares them.
    */
   basedOn(delta: Delta, bases: Bases): readonly Finding[] {
     const builder = new FindingBuilder(this.#space, this.#recorded, new Edits(delta))
@@ -266,7 +274,7 @@ export class Finder {
       const { key, heads } = basis
       const changes = unseenChanges(this.#space.entry(key), basis, this.removals)
       if (changes.length > limits.casePairs) this.#window.missed++
-      for (const dot of this.#provided(key, heads, changes.slice(0, limits.casePairs), builder)) {
+      for (const dot of this.#rebuildPruned(key, heads, changes.slice(0, limits.casePairs), builder)) {
         const other = builder.deltaAt(dot)
         if (other === undefined || budget.pairs <= 0) this.#window.missed++
         else if (!basis.knows(other.edits.delta)) this.#compareUnseen(builder, other, key, budget)
@@ -275,7 +283,7 @@ export class Finder {
     return builder.findings()
   }
 
-  /** Compares the own delta with what an unseen one did to an entry. */
+  /** Compares the local delta with what an unseen delta did to an entry. */
   #compareUnseen(builder: FindingBuilder, other: DeltaTouches, key: string, budget: { pairs: number }): void {
     const { own } = builder
     for (const rule of this.#rules) {
@@ -284,7 +292,7 @@ export class Finder {
       for (const touch of touches) {
         for (const mine of own.in(rule, touch.bucket)) {
           if (!areCompared(rule.kind, touch, mine) || budget.pairs-- <= 0) continue
-          this.#judge(builder, rule, [candidateOf(touch, other)], candidateOf(mine, own))
+          this.#evaluate(builder, rule, [candidateOf(touch, other)], candidateOf(mine, own))
         }
       }
       const [earlier, later] = [touches[0], judgeSuccessive && own.on(rule, key)[0]]
@@ -294,7 +302,7 @@ export class Finder {
   }
 }
 
-/** See `Sort`. */
+/** Reports whether the rule compares two touches. See `Sort`. */
 function areCompared(kind: RuleKind, a: Touch, b: Touch): boolean {
   if (kind.sort === undefined) return true
   const [first, second] = [kind.sort(a), kind.sort(b)]

@@ -1,7 +1,7 @@
 /**
- * Turns the verdicts about one delta into findings, with the evidence for each. All verdicts about one subject belong to one case. Its id
- * follows from the space, the rule, the subject, and the last decisions on that subject that both writers had seen. So every node that has
- * both deltas computes the same id.
+ * Turns the verdicts on one delta into findings, each with its evidence. All verdicts on one subject belong to one
+ * case. The case id is derived from the space, the rule, the subject, and the last decisions on that subject that both
+ * writers had seen, so every node that has both deltas computes the same id.
  */
 import { limits } from '../../base/limits.ts'
 import { none } from '../../base/short-lists.ts'
@@ -16,12 +16,12 @@ import { Edits } from '../rules/edits.ts'
 import type { Finding } from '../record/finding.ts'
 import type { ConflictRule, RuleVerdict, Touch } from '../rules/rule.ts'
 import { hadSeen, sawUpTo, type SpaceView } from '../rules/space-view.ts'
-import { lastOf, threadId, type ThreadDecision } from '../record/thread.ts'
+import { latestDecisions, threadId, type ThreadDecision } from '../record/thread.ts'
 
-/** What cases contain already. Their branches need no evidence again. */
+/** Access to the cases that are already recorded, whose branches need no further evidence. */
 export interface RecordedCases {
   thread(id: string): readonly ThreadDecision[]
-  /** The case has so many branches that no more are kept. */
+  /** Reports whether the case has reached its limit on branches. */
   isFull(id: string): boolean
   has(id: string, branch: Dot): boolean
 }
@@ -39,10 +39,10 @@ export class FindingBuilder {
   readonly #recorded: RecordedCases
   readonly #drafts = new Map<string, Draft>()
   readonly #threads = new Map<string, readonly ThreadDecision[]>()
-  /** The last subject without a decision. Hundreds of writes may conflict over the same one. */
+  /** Cache of the last subject without a decision. Hundreds of writes may conflict over the same one. */
   #last: { readonly rule: ConflictRule; readonly subject: readonly Value[]; readonly draft: Draft } | undefined
   #fullId: string | undefined
-  /** Deltas that were needed, by their names. Undefined for one that has left the log. */
+  /** Cache of deltas by dot name. The value is undefined for a delta that has been pruned from the log. */
   readonly #deltas = new Map<string, DeltaTouches | undefined>()
 
   constructor(space: SpaceView, recorded: RecordedCases, edits: Edits) {
@@ -52,7 +52,7 @@ export class FindingBuilder {
     this.#deltas.set(dotName(edits.delta), this.own)
   }
 
-  /** Provides deltas that have left the log, as far as their values are still known. */
+  /** Supplies pruned deltas, rebuilt from those of their values that are still live. */
   provide(deltas: readonly Delta[]): void {
     for (const delta of deltas) {
       if (this.#space.body(delta) === undefined) this.#deltas.set(dotName(delta), new DeltaTouches(new Edits(delta)))
@@ -82,7 +82,7 @@ export class FindingBuilder {
     else this.#addBranch(draft, rule, other)
   }
 
-  /** The id of a full case that a verdict since the last call belonged to. */
+  /** Returns the id of a full case that received a verdict since the last call, if any. */
   takeFull(): string | undefined {
     const id = this.#fullId
     this.#fullId = undefined
@@ -111,7 +111,7 @@ export class FindingBuilder {
   #seenByBoth(thread: readonly ThreadDecision[], a: Dot, b: Dot): readonly Dot[] {
     const context = this.#space.seen(b.origin)
     const both = thread.filter((dot) => hadSeen(b, context, dot) && dot.seq <= sawUpTo(this.#space, a, dot.origin))
-    return lastOf(both).map(plainDot)
+    return latestDecisions(both).map(plainDot)
   }
 
   #addBranch({ branches, ancestors }: Draft, rule: ConflictRule, { touch, of }: Candidate): void {
@@ -135,11 +135,11 @@ export class FindingBuilder {
 }
 
 /** Compares parts by identity. Equal parts that are different objects only cost another look-up. */
-function isSame(one: readonly Value[], other: readonly Value[]): boolean {
-  return one.length === other.length && one.every((part, at) => part === other[at])
+function isSame(a: readonly Value[], b: readonly Value[]): boolean {
+  return a.length === b.length && a.every((part, at) => part === b[at])
 }
 
-/** What an earlier delta had written to the cell of a part. */
+/** Returns what an earlier delta wrote to the cell of a part. */
 export function ancestorOf(delta: Delta | undefined, { key, type, path }: BranchPart): Ancestor | undefined {
   const write = delta?.writes.find((each) => each.key === key && each.type === type && each.path === path)
   if (delta === undefined || write === undefined) return undefined
@@ -147,7 +147,7 @@ export function ancestorOf(delta: Delta | undefined, { key, type, path }: Branch
   return { ...plainDot(delta), agent: delta.agent, time: delta.time, parts }
 }
 
-/** What a delta did to the subject of a case, as the case keeps it. */
+/** Returns what a delta did to the subject of a case, in the form that the case records. */
 export function branchOf(edits: Edits, touches: readonly Touch[]): Branch {
   const { origin, seq, time, agent, reason, context } = edits.delta
   const parts = touches.slice(0, limits.caseParts).map((touch) => partOf(touch))
@@ -179,14 +179,14 @@ function partOf(
   { key, type, path, act, value, over }: Omit<Touch, 'bucket'>,
   maxBytes: number = limits.caseValueBytes,
 ): BranchPart {
-  const isCut = value !== undefined && value.length > maxBytes
+  const isTruncated = value !== undefined && value.length > maxBytes
   return {
     key,
     type,
     path,
     act,
-    value: isCut ? undefined : value?.slice(),
-    cutBytes: isCut ? value.length : 0,
+    value: isTruncated ? undefined : value?.slice(),
+    cutBytes: isTruncated ? value.length : 0,
     over: over.slice(0, limits.caseParts),
   }
 }

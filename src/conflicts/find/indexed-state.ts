@@ -1,4 +1,4 @@
-/** The state on which an invariant is evaluated: the present one, or the one that a transaction would leave. */
+/** The states on which an invariant is evaluated: the committed state, or the one that a transaction would produce. */
 import { limits } from '../../base/limits.ts'
 import type { Value } from '../../base/value.ts'
 import type { ChangeSet, Entry } from '../../crdt/change.ts'
@@ -31,7 +31,7 @@ export function committedState(space: Space, index: SecondaryIndex): IndexedStat
 export interface StagedEntry extends Entry {
   /** The cells that the transaction writes or removes one by one. */
   readonly changed: readonly string[]
-  /** It also removes cells that it does not name. */
+  /** True if the transaction also removes cells that it does not name. */
   readonly isCleared: boolean
 }
 

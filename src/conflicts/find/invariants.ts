@@ -1,7 +1,7 @@
 /**
- * Evaluates the invariants of one space. Each change of an index queues the subjects that it concerns. They are checked
- * right after the delta, or, if a snapshot is being merged, when all of it is: a child may be merged before its parent.
- * A local write is checked before it is committed.
+ * Evaluates the invariants of one space. Each change to an index queues the subjects that it affects. They are checked
+ * right after the delta or, during a snapshot merge, once the merge is complete, since a child may be merged before its
+ * parent. A local write is checked before it is committed.
  */
 import { digestOf } from '../../base/digest.ts'
 import { SkeinError } from '../../base/errors.ts'
@@ -19,7 +19,7 @@ import type { SpaceCases } from '../decide/space-cases.ts'
 import { dotName, plainDot } from '../dots.ts'
 import { caseHead, type Case, type CaseHead } from '../record/case.ts'
 import type { Finding } from '../record/finding.ts'
-import { Edits, deletionOf, deltasBehind, touchOf } from '../rules/edits.ts'
+import { Edits, deletionOf, rebuildDeltas, touchOf } from '../rules/edits.ts'
 import type { IndexedState, Invariant, Subject, InvariantViolation } from '../rules/invariant.ts'
 import { byTime, isExcepted, type ConflictRule } from '../rules/rule.ts'
 import { hadSeen, ruleView, type SpaceView } from '../rules/space-view.ts'
@@ -27,51 +27,59 @@ import { branchOf } from './finding-builder.ts'
 import { StagedState, committedState, stagedEntries, type StagedEntry } from './indexed-state.ts'
 import { SubjectCases, addBranch, addWitness, type Evidence } from './state-cases.ts'
 
-interface Active {
+interface ActiveInvariant {
   readonly rule: ConflictRule
   readonly invariant: Invariant
   readonly definition: IndexDefinition
 }
 
 type Check =
-  | { readonly kind: 'subject'; readonly active: Active; readonly subject: Subject }
+  | { readonly kind: 'subject'; readonly active: ActiveInvariant; readonly subject: Subject }
   /** Every entry that refers to `parent`, beginning at `next`. */
-  | { readonly kind: 'children'; readonly active: Active; readonly parent: string; next?: Posting }
+  | { readonly kind: 'children'; readonly active: ActiveInvariant; readonly parent: string; next?: Posting }
 
 interface InvariantsHost {
   readonly space: Space
   readonly cases: SpaceCases
   found(finding: Finding, isOwn: boolean, nowMs: number): void
-  /** The violation of this open case or pending finding has ended. */
+  /** Called when the violation behind this open case or pending finding has ended. */
   ended(id: string): void
-  /** Asks for a call of `check`. */
+  /** Requests a call to `check`. */
   wake(): void
-  /** Asks the driver to run the scans of the indexes, and to look at every case. */
+  /** Asks the driver to run the index scans and to re-examine every case. */
   survey(): void
 }
 
 /** What a transaction does to the invariants. */
 export interface Admission {
-  /** It records an effect that has happened a second time. It must be accepted, whatever else it breaks. */
+  /**
+   * The transaction records a duplicate of an effect that has already happened. It must be accepted, whatever else it
+   * violates.
+   */
   readonly recordsEffect: boolean
   readonly error: SkeinError | undefined
   /** Whether it ends the violation of this case. */
   repairs(head: CaseHead): boolean
 }
 
-/** Untuned: checks in one step, queued checks before a scan replaces the queue, and removals that are remembered. */
+/**
+ * Limits on checks per step, on queued checks before a scan replaces the queue, and on remembered removals. Untuned.
+ */
 const maxChecksPerStep = 500
 const maxQueuedChecks = 100_000
 const maxRemovals = 4096
-/** How often queued checks look whether a snapshot is completely merged. Untuned. */
+/** How often queued checks poll for the end of a snapshot merge. Untuned. */
 const snapshotPollMs = 100
 
 export class Invariants implements IndexObserver {
   readonly #host: InvariantsHost
   readonly #view: SpaceView
-  #active: readonly Active[] = none
+  #active: readonly ActiveInvariant[] = none
   readonly #queue = new Map<string, Check>()
-  /** Checks that scans have queued since the queue was last empty. A scan that overflowed it would restart for ever. */
+  /**
+   * Checks queued by scans since the queue was last empty. They do not count against the limit, or a scan that
+   * overflowed the queue would restart forever.
+   */
   #scannedChecks = 0
   /** The latest removal in each scope of each rule, unless a writer that had seen it has written there since. */
   readonly #removals = new Map<string, Dot>()
@@ -97,25 +105,25 @@ export class Invariants implements IndexObserver {
       if (active === undefined) this.#queue.delete(name)
       else this.#queue.set(name, { ...check, active })
     }
-    // The one entry is that of the rules.
+    // An otherwise empty space has one entry, which holds the rules.
     const isEmpty = space.entries.count <= 1 && space.adoption === undefined
     const definitions = this.#active.map(({ definition }) => definition)
     space.indexes.define(definitions, this, isEmpty)
   }
 
-  #withSignature(signature: string): Active | undefined {
+  #withSignature(signature: string): ActiveInvariant | undefined {
     return this.#active.find(({ definition }) => definition.signature === signature)
   }
 
-  #indexOf({ definition }: Active): SecondaryIndex {
+  #indexOf({ definition }: ActiveInvariant): SecondaryIndex {
     return this.#host.space.indexes.find(definition.signature) as SecondaryIndex
   }
 
-  #stateOf(active: Active): IndexedState {
+  #stateOf(active: ActiveInvariant): IndexedState {
     return committedState(this.#host.space, this.#indexOf(active))
   }
 
-  #ofCase({ rule: name, kind }: Pick<CaseHead, 'rule' | 'kind'>): Active | undefined {
+  #invariantFor({ rule: name, kind }: Pick<CaseHead, 'rule' | 'kind'>): ActiveInvariant | undefined {
     return this.#active.find(({ rule }) => rule.name === name && rule.kind.name === kind)
   }
 
@@ -156,13 +164,16 @@ export class Invariants implements IndexObserver {
     if (active !== undefined && subject !== undefined) this.#queueSubject(active, subject)
   }
 
-  /** A case was closed. Its violation may have begun again through changes that the closing node had not received. */
-  closed(known: Case): void {
-    const active = this.#ofCase(known)
-    if (active !== undefined && known.state === 'settled') this.#queueSubject(active, known.subject)
+  /**
+   * Rechecks the subject of a closed case. Its violation may have recurred through changes that the closing node had
+   * not received.
+   */
+  closed(conflict: Case): void {
+    const active = this.#invariantFor(conflict)
+    if (active !== undefined && conflict.state === 'settled') this.#queueSubject(active, conflict.subject)
   }
 
-  #queueSubject(active: Active, subject: Subject): void {
+  #queueSubject(active: ActiveInvariant, subject: Subject): void {
     this.#enqueue(digestOf([active.rule.name, subject]), { kind: 'subject', active, subject })
   }
 
@@ -175,7 +186,7 @@ export class Invariants implements IndexObserver {
     this.#host.wake()
   }
 
-  /** When `check` has work to do. */
+  /** Returns when `check` next has work to do. */
   wakeAt(nowMs: number): number {
     if (this.#queue.size === 0) return Infinity
     return this.#host.space.adoption === undefined ? nowMs : nowMs + snapshotPollMs
@@ -189,7 +200,7 @@ export class Invariants implements IndexObserver {
     if (delta.clears.length > 0 || delta.writes.some(({ key }) => !isSystemKey(key))) this.check(nowMs, isOwn)
   }
 
-  #noteRemovals({ rule, invariant }: Active, delta: Delta): void {
+  #noteRemovals({ rule, invariant }: ActiveInvariant, delta: Delta): void {
     if (invariant.removalScope === undefined) return
     const removed = [...delta.clears, ...delta.writes.filter(({ value }) => value === undefined)]
     for (const { key, value } of this.#removals.size === 0 ? none : delta.writes) {
@@ -220,7 +231,7 @@ export class Invariants implements IndexObserver {
       for (const subject of subjects ?? none) this.#checkSubject(active, subject, isOwn, nowMs)
       left -= check.kind === 'children' && check.next !== undefined ? maxChecksPerStep : (subjects?.length ?? 1)
     }
-    // The catalog of the indexes says whether checks are queued.
+    // The index catalog records whether checks are queued.
     space.touch()
   }
 
@@ -234,12 +245,13 @@ export class Invariants implements IndexObserver {
     return [...new Set(children.map(([child]) => child))].map((child) => [check.parent, child])
   }
 
-  #checkSubject(active: Active, subject: Subject, isOwn: boolean, nowMs: number): void {
+  #checkSubject(active: ActiveInvariant, subject: Subject, isOwn: boolean, nowMs: number): void {
     const { space, cases } = this.#host
     const violation = space.indexes.guarded(() => active.invariant.violation(subject, this.#stateOf(active)))
     const subjectCases = new SubjectCases(this.#view, cases, active.rule.name, subject)
     if (violation === undefined) {
-      for (const known of subjectCases.open()) if (this.endedBecause(known) !== undefined) this.#host.ended(known.id)
+      for (const conflict of subjectCases.open())
+        if (this.endedBecause(conflict) !== undefined) this.#host.ended(conflict.id)
       return
     }
     const finding = this.#findingOf(active, subject, violation, subjectCases)
@@ -247,7 +259,7 @@ export class Invariants implements IndexObserver {
   }
 
   #findingOf(
-    active: Active,
+    active: ActiveInvariant,
     subject: Subject,
     violation: InvariantViolation,
     subjectCases: SubjectCases,
@@ -255,7 +267,7 @@ export class Invariants implements IndexObserver {
     const { rule, invariant } = active
     const { cases } = this.#host
     const cells = violation.witnesses()
-    const writes = deltasBehind(cells)
+    const writes = rebuildDeltas(cells)
       .toSorted(byTime)
       .slice(-(limits.caseBranches - 1))
     const removalDot = this.#removals.get(`${rule.name} ${violation.removalScope ?? '\u0000'}`)
@@ -266,7 +278,7 @@ export class Invariants implements IndexObserver {
       const laterCells = cells
         .map((cell) => ({ ...cell, siblings: cell.siblings.filter((sibling) => hasDot(later, sibling)) }))
         .filter(({ siblings }) => siblings.length > 0)
-      const branches = decided.flatMap((known) => known.branches).sort(byTime)
+      const branches = decided.flatMap((conflict) => conflict.branches).sort(byTime)
       return invariant.isNoWorse?.(laterCells, branches, subject, this.#stateOf(active)) === true
     })
     if (name === undefined || cases.isFull(name.id)) return undefined
@@ -281,10 +293,13 @@ export class Invariants implements IndexObserver {
       : { id, head: caseHead(rule, { subject }, after), ...evidence, others }
   }
 
-  /** Undefined while the violation lasts or the state is incomplete, and always for an effect outside of Skein. */
+  /**
+   * Returns the reason why a case can be closed. Returns undefined while the violation lasts or the state is
+   * incomplete, and always for an external effect.
+   */
   endedBecause(head: CaseHead): string | undefined {
     const { space } = this.#host
-    const active = this.#ofCase(head)
+    const active = this.#invariantFor(head)
     if (active === undefined || active.rule.kind.actsOutside === true) return undefined
     if (space.adoption !== undefined || !this.#indexOf(active).isBuilt) return undefined
     const holds = space.indexes.guarded(
@@ -293,7 +308,7 @@ export class Invariants implements IndexObserver {
     return holds === true ? 'the violation has ended' : undefined
   }
 
-  /** Judges the state that a transaction would leave. Undefined without invariants. */
+  /** Evaluates the state that a transaction would produce. Returns undefined if the space has no invariants. */
   admission(change: ChangeSet): Admission | undefined {
     if (this.#active.length === 0) return undefined
     const { space } = this.#host
@@ -310,12 +325,13 @@ export class Invariants implements IndexObserver {
         // The first receipt may not be indexed yet, so every new one counts.
         if (isEffect && isIncomplete)
           recordsEffect ||= state.changes.some(({ before, after }) => after.length > before.length)
-        const worsened = space.adoption === undefined || isEffect ? this.#worsened(active, state, entries) : undefined
+        const worsened =
+          space.adoption === undefined || isEffect ? this.#findWorsenedViolation(active, state, entries) : undefined
         if (worsened !== undefined && isEffect) recordsEffect = true
         else if (worsened !== undefined) error ??= violationError(space, active.rule, worsened, entries)
       }
       const repairs = (head: CaseHead): boolean => {
-        const active = this.#ofCase(head)
+        const active = this.#invariantFor(head)
         if (active === undefined || active.rule.kind.actsOutside === true || !this.#indexOf(active).isBuilt)
           return false
         return active.invariant.violation(head.subject, states.get(active) as StagedState) === undefined
@@ -324,8 +340,8 @@ export class Invariants implements IndexObserver {
     })
   }
 
-  #worsened(
-    active: Active,
+  #findWorsenedViolation(
+    active: ActiveInvariant,
     state: StagedState,
     entries: ReadonlyMap<string, StagedEntry>,
   ): InvariantViolation | undefined {
@@ -356,7 +372,7 @@ function commonPrefix([first = '', ...others]: readonly string[]): string {
   return prefix
 }
 
-function isReferenced({ invariant: { referencedPrefix } }: Active, key: string): boolean {
+function isReferenced({ invariant: { referencedPrefix } }: ActiveInvariant, key: string): boolean {
   return referencedPrefix !== undefined && key.startsWith(referencedPrefix)
 }
 

@@ -3,13 +3,13 @@ import type { Delta } from '../../crdt/delta.ts'
 import type { Dot, OriginId } from '../../crdt/dot.ts'
 import type { SpaceView, Unseen } from '../rules/space-view.ts'
 
-/** Deltas of one origin that one call reads, and keys that are indexed before the index starts anew. Untuned. */
+/** Limits on the deltas of one origin that a call reads, and on the keys indexed before the index is reset. Untuned. */
 const maxScannedDeltas = 10_000
 const maxIndexedKeys = 65_536
 
 const byView = new WeakMap<SpaceView, LoggedRemovals>()
 
-/** The index of a view, which lasts as long as the view. */
+/** Returns the removal index of a view, which lives as long as the view. */
 export function loggedRemovals(space: SpaceView): LoggedRemovals {
   let removals = byView.get(space)
   if (removals === undefined) byView.set(space, (removals = new LoggedRemovals(space)))
@@ -46,8 +46,8 @@ class LoggedRemovals {
       const head = space.head(origin)
       const first = Math.max(from, space.floor(origin), head - maxScannedDeltas)
       isComplete &&= first === from
-      const known = this.#ranges.get(origin)
-      const range = known !== undefined && known.to >= first - 1 ? known : { from: head + 1, to: head }
+      const indexed = this.#ranges.get(origin)
+      const range = indexed !== undefined && indexed.to >= first - 1 ? indexed : { from: head + 1, to: head }
       this.#index(origin, first, range.from - 1)
       this.#index(origin, range.to + 1, head)
       this.#ranges.set(origin, { from: Math.min(first, range.from), to: head })

@@ -1,6 +1,6 @@
 /**
- * The recent deltas that removed something from an entry. The entry itself does not show them, so they are kept in
- * memory, for comparison with writes that are based on an earlier read.
+ * Tracks the recent deltas that removed something from an entry. The entry itself does not show them, so they are kept
+ * in memory for comparison with writes that are based on an earlier read.
  */
 import { limits } from '../../base/limits.ts'
 import { none } from '../../base/short-lists.ts'
@@ -19,7 +19,7 @@ import type { DeletedValue } from './change-details.ts'
 
 /** Removals that are kept for one entry. Untuned, like the next limit. */
 const maxRemovalsPerEntry = 8
-/** Dots in each of two generations: one for each removal, and those of folded edits. */
+/** Dots in each of the two generations: one per removal, plus those of compacted edits. */
 const generationDots = 8192
 
 interface Removal extends Dot {
@@ -28,9 +28,12 @@ interface Removal extends Dot {
   readonly place: number
   /** The digest of the entry after the removal, if it is known. */
   readonly digest: string | undefined
-  /** A decision or its repair that left the entry in place only removed the losing values, which is no deletion. */
+  /**
+   * True for a decision or its repair that left the entry in place. It removed only the losing values, which does not
+   * count as a deletion.
+   */
   readonly removesLosers: boolean
-  /** If the delta replaced the cells of a document by a snapshot: the newest of the edits that it folded. */
+  /** If the delta replaced a document's cells with a snapshot, the newest of the edits that it compacted. */
   readonly folded: readonly Dot[]
 }
 
@@ -101,9 +104,9 @@ export class Removals {
   after(key: string, { heads, digest }: ReadState): readonly Removal[] {
     const removals = this.of(key)
     if (removals.length === 0 || heads.size === 0) return none
-    let readPlace = 0
-    for (const [origin, seq] of heads) readPlace = Math.max(readPlace, this.#space.place({ origin, seq }) ?? 0)
-    const lastSeen = removals.findLastIndex((removal) => removal.digest === digest || removal.place <= readPlace)
+    let readSeq = 0
+    for (const [origin, seq] of heads) readSeq = Math.max(readSeq, this.#space.place({ origin, seq }) ?? 0)
+    const lastSeen = removals.findLastIndex((removal) => removal.digest === digest || removal.place <= readSeq)
     return removals.slice(lastSeen + 1).filter((removal) => !removal.removesLosers && !covers(heads, removal))
   }
 }

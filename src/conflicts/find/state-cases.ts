@@ -1,6 +1,7 @@
 /**
- * Assigns what was found on the state to a case. There is no pair of deltas whose common past names the case, so the
- * thread of the subject does: an open case takes the finding, and a decision covers the writes that its author had seen.
+ * Assigns a violation detected on the state to a case. No pair of deltas exists whose common past would identify the
+ * case, so the subject's decision history does: an open case absorbs the finding, and a decision covers the writes that
+ * its author had seen.
  */
 import { limits } from '../../base/limits.ts'
 import { none } from '../../base/short-lists.ts'
@@ -12,9 +13,9 @@ import { record } from '../../crdt/types/record.ts'
 import type { SpaceCases } from '../decide/space-cases.ts'
 import { dotName, plainDot } from '../dots.ts'
 import { evidenceAgent } from '../keys.ts'
-import { caseId, knew, type Ancestor, type Branch, type BranchPart, type Case } from '../record/case.ts'
-import { lastOf, threadId } from '../record/thread.ts'
-import { Edits, deltasBehind, touchOf, type LiveCell } from '../rules/edits.ts'
+import { caseId, decisionHadSeen, type Ancestor, type Branch, type BranchPart, type Case } from '../record/case.ts'
+import { latestDecisions, threadId } from '../record/thread.ts'
+import { Edits, rebuildDeltas, touchOf, type LiveCell } from '../rules/edits.ts'
 import { sawUpTo, type SpaceView } from '../rules/space-view.ts'
 import { ancestorOf, branchOf } from './finding-builder.ts'
 
@@ -39,26 +40,26 @@ export class SubjectCases {
     this.#thread = cases.thread(threadId(rule, subject))
   }
 
-  #named(after: readonly Dot[]): CaseName {
+  #nameAfter(after: readonly Dot[]): CaseName {
     return { id: caseId(this.#space.id, this.#rule, this.#subject, after), after: after.map(plainDot) }
   }
 
   /** The cases of the last decisions. */
   #decided(): readonly Case[] {
-    const ids = new Set(lastOf(this.#thread).flatMap(({ caseId: id }) => id ?? none))
+    const ids = new Set(latestDecisions(this.#thread).flatMap(({ caseId: id }) => id ?? none))
     return [...ids].sort().flatMap((id) => this.#cases.read(id) ?? none)
   }
 
-  /** The open cases, including those that this node has only found. */
+  /** Returns the open cases, including those that are only pending findings on this node. */
   open(): readonly Case[] {
-    const { id } = this.#named(lastOf(this.#thread))
+    const { id } = this.#nameAfter(latestDecisions(this.#thread))
     const next = this.#cases.exists(id) ? this.#cases.read(id) : undefined
     return [...(next === undefined ? none : [next]), ...this.#decided()].filter(({ state }) => state === 'open')
   }
 
   /**
-   * The case for a violation with these witnesses. Undefined if a decision has accepted it: its author had seen all of
-   * them, or `isNoWorse` holds for those that came later.
+   * Returns the case for a violation with these witnesses. Returns undefined if a decision has accepted the violation:
+   * its author had seen all witnesses, or `isNoWorse` holds for those that came later.
    */
   caseFor(
     witnesses: readonly Dot[],
@@ -66,18 +67,20 @@ export class SubjectCases {
   ): CaseName | undefined {
     const [open] = this.open()
     if (open !== undefined) return open
-    const last = lastOf(this.#thread)
+    const last = latestDecisions(this.#thread)
     const decided = this.#decided()
-    const decisions = decided.flatMap((known) => known.decisions.filter((decision) => hasDot(last, decision)))
-    const later = witnesses.filter((dot) => !decisions.some((each) => sameDot(each, dot) || knew(each, dot)))
+    const decisions = decided.flatMap((conflict) => conflict.decisions.filter((decision) => hasDot(last, decision)))
+    const later = witnesses.filter(
+      (dot) => !decisions.some((decision) => sameDot(decision, dot) || decisionHadSeen(decision, dot)),
+    )
     // A case that closed because its violation had ended accepts nothing.
     const isAccepted = decisions.some(({ agent }) => agent !== evidenceAgent)
     if (isAccepted && (later.length === 0 || isNoWorse?.(later, decided) === true)) return undefined
-    // A writer that did not know of a decision opens its case again, as its own node would.
+    // A writer that had not seen a decision reopens its case, as the writer's own node would.
     const seen = this.#thread.filter((dot) =>
       later.every((write) => dot.seq <= sawUpTo(this.#space, write, dot.origin)),
     )
-    return this.#named(lastOf(seen))
+    return this.#nameAfter(latestDecisions(seen))
   }
 }
 
@@ -86,7 +89,10 @@ export interface Evidence {
   readonly ancestors: Map<string, Ancestor>
 }
 
-/** Adds the branch of a delta that `deltasBehind` rebuilt from witnesses. The log, if it has the delta, tells more. */
+/**
+ * Adds the branch of a delta that `rebuildDeltas` reconstructed from witnesses. Prefers the logged delta, which has
+ * more detail, if it is available.
+ */
 export function addWitness(evidence: Evidence, space: SpaceView, rebuilt: Delta): void {
   const logged = space.delta(rebuilt)
   const delta = logged?.time === rebuilt.time ? logged : withLiveFields(space, rebuilt)
@@ -122,5 +128,5 @@ function withLiveFields(space: SpaceView, delta: Delta): Delta {
       return { key, type: record.id, path, siblings: all.filter((sibling) => sameDot(sibling, delta)) }
     }),
   )
-  return { ...delta, writes: [...delta.writes, ...(deltasBehind(cells)[0]?.writes ?? none)] }
+  return { ...delta, writes: [...delta.writes, ...(rebuildDeltas(cells)[0]?.writes ?? none)] }
 }

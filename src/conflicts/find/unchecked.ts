@@ -1,6 +1,6 @@
 /**
- * Reports merges that some rules could not check. These rules compare deltas, and a snapshot or a pruned log no longer
- * has them. Nothing is reported unless each side had writes that the other had not seen.
+ * Reports merges that some rules could not check, because those rules compare deltas that a snapshot or a pruned log no
+ * longer has. Nothing is reported unless each side had writes that the other had not seen.
  */
 import { none } from '../../base/short-lists.ts'
 import type { Delta } from '../../crdt/delta.ts'
@@ -13,13 +13,13 @@ import { dotName } from '../dots.ts'
 import type { Branch, CaseHead } from '../record/case.ts'
 import type { UnnamedFinding } from '../record/finding.ts'
 import type { RuleSet } from '../rule-set.ts'
-import { Edits, deletionOf, deltasBehind, touchOf, type LiveCell } from '../rules/edits.ts'
+import { Edits, deletionOf, rebuildDeltas, touchOf, type LiveCell } from '../rules/edits.ts'
 import { byTime, watches, type ConflictRule, type RuleKind } from '../rules/rule.ts'
 import { hadSeen, type SpaceView } from '../rules/space-view.ts'
 import { branchOf } from './finding-builder.ts'
 
-/** Stands in for a rule in such cases. Their subject is the names of the rules. */
-export const unchecked: Pick<RuleKind, 'name' | 'says' | 'severity' | 'safe' | 'decides' | 'advice'> = {
+/** The pseudo-rule for such cases. Their subject is the list of rule names. */
+export const uncheckedMergeRule: Pick<RuleKind, 'name' | 'says' | 'severity' | 'safe' | 'decides' | 'advice'> = {
   name: 'unchecked',
   says: 'both sides of a merge had written, and the history that these rules need was pruned',
   severity: 'medium',
@@ -29,10 +29,10 @@ export const unchecked: Pick<RuleKind, 'name' | 'says' | 'severity' | 'safe' | '
 }
 
 /** Rules that relate any two entries, so any two writes may conflict. */
-const acrossEntries = new Set(['stale', 'fence', 'custom'])
-/** Rules that miss something only in a text or a document that both sides changed. */
-const forEdits = new Set(['text', 'document'])
-const forDeletions = 'delete'
+const crossEntryRules = new Set(['stale', 'fence', 'custom'])
+/** Rules that can miss a conflict only in a text or document that both sides changed. */
+const editRules = new Set(['text', 'document'])
+const deletionRule = 'delete'
 
 /** What the two sides did to one entry. */
 interface EntrySides {
@@ -45,7 +45,7 @@ interface EntrySides {
   readonly removedThere: readonly number[]
 }
 
-/** One snapshot, or the deltas of one origin that lacks a pruned part of this node's log. */
+/** One snapshot, or a run of deltas from an origin that had not seen a pruned part of this node's log. */
 interface Merge {
   hasOurs: boolean
   hasTheirs: boolean
@@ -60,7 +60,7 @@ export class UncheckedMerges {
   /** The number of merges that some rule could not check. */
   missed = 0
   #rules: readonly ConflictRule[] = none
-  /** Some rule relates different entries. Otherwise only concurrent changes of one entry matter. */
+  /** True if some rule relates different entries. Otherwise only concurrent changes to the same entry matter. */
   relatesEntries = false
   #isDefault = true
   readonly #snapshots = new WeakMap<Seen, Merge>()
@@ -69,14 +69,16 @@ export class UncheckedMerges {
 
   use({ rules, version }: RuleSet): void {
     const needsLog = ({ kind: { name } }: ConflictRule): boolean =>
-      acrossEntries.has(name) || forEdits.has(name) || name === forDeletions
+      crossEntryRules.has(name) || editRules.has(name) || name === deletionRule
     this.#rules = rules.filter(needsLog)
-    this.relatesEntries = rules.some(({ kind }) => acrossEntries.has(kind.name))
+    this.relatesEntries = rules.some(({ kind }) => crossEntryRules.has(kind.name))
     this.#isDefault = version === 0
   }
 
-  /** An entry was merged from a snapshot. `isJudged`: a rule has found a conflict in it. */
-  merged({ key, cells, theirVector }: MergedEntry, isJudged: boolean): readonly UnnamedFinding[] {
+  /**
+   * Examines an entry merged from a snapshot. `hasConflict` is true if a rule has already detected a conflict in it.
+   */
+  merged({ key, cells, theirVector }: MergedEntry, hasConflict: boolean): readonly UnnamedFinding[] {
     if (this.#rules.length === 0) return none
     const merge = this.#snapshots.get(theirVector) ?? newMerge(false)
     this.#snapshots.set(theirVector, merge)
@@ -92,11 +94,11 @@ export class UncheckedMerges {
       removedHere: removed('theirs'),
       removedThere: removed('mine'),
     }
-    return this.#observe(merge, sides, isJudged)
+    return this.#observe(merge, sides, hasConflict)
   }
 
-  /** A delta of another node was applied, and its writer had not seen deltas that have left the log here. */
-  applied(space: SpaceView, delta: Delta, found: readonly UnnamedFinding[]): readonly UnnamedFinding[] {
+  /** Examines a remote delta whose writer had not seen deltas that have been pruned from the local log. */
+  applied(space: SpaceView, delta: Delta, findings: readonly UnnamedFinding[]): readonly UnnamedFinding[] {
     if (this.#rules.length === 0) return none
     const last = this.#origins.get(delta.origin)
     const merge = last?.seq === delta.seq - 1 ? last.merge : newMerge(true)
@@ -116,7 +118,7 @@ export class UncheckedMerges {
       const theirs = puts
         .filter((put) => put.key === key)
         .map((put) => ({ ...put, siblings: [{ ...delta, value: put.value, expires: put.expires }] }))
-      // An edit shows nothing if the text that it belongs to was deleted here.
+      // An edit has no visible effect if its text was deleted here.
       const isDangling =
         ours.length === 0 && theirs.some(({ type }) => type === text.id) && text.read(entry.cells(text.id)).value === ''
       const isDeleted = deletions.some((deletion) => deletion.key === key)
@@ -124,12 +126,12 @@ export class UncheckedMerges {
       merge.hasTheirs = true
       const removedHere = isDangling ? [text.id] : none
       const removedThere = isDeleted ? [text.id, doc.id] : none
-      const isJudged = found.some(({ head }) => head.subject[0] === key)
-      return this.#observe(merge, { key, ours, theirs, removedHere, removedThere }, isJudged)
+      const hasConflict = findings.some(({ head }) => head.subject[0] === key)
+      return this.#observe(merge, { key, ours, theirs, removedHere, removedThere }, hasConflict)
     })
   }
 
-  #observe(merge: Merge, sides: EntrySides, isJudged: boolean): readonly UnnamedFinding[] {
+  #observe(merge: Merge, sides: EntrySides, hasConflict: boolean): readonly UnnamedFinding[] {
     const { ours, theirs, removedHere, removedThere } = sides
     merge.hasOurs ||= ours.length + removedHere.length > 0
     merge.hasTheirs ||= theirs.length + removedThere.length > 0
@@ -138,7 +140,7 @@ export class UncheckedMerges {
     if (!merge.hasOurs || !merge.hasTheirs) return none
     if (!merge.isCounted) this.missed++
     merge.isCounted = true
-    const isEditUnchecked = !isJudged && this.#rules.some((rule) => missesEdit(rule, sides))
+    const isEditUnchecked = !hasConflict && this.#rules.some((rule) => missesEdit(rule, sides))
     if (!isEditUnchecked && !this.relatesEntries) return none
     const examples = isEditUnchecked ? [exampleOf(ours), exampleOf(theirs)] : [merge.ours, merge.theirs]
     const branches = new Map(
@@ -146,9 +148,9 @@ export class UncheckedMerges {
     )
     if (branches.size === 0) return none
     merge.isReported = true
-    const { name, safe, decides } = unchecked
+    const { name, safe, decides } = uncheckedMergeRule
     const subject = this.#rules.map((rule) => rule.name).sort()
-    const severity = this.#isDefault ? 'low' : unchecked.severity
+    const severity = this.#isDefault ? 'low' : uncheckedMergeRule.severity
     const head: CaseHead = { rule: name, kind: name, severity, safe, decides, subject, target: undefined, after: none }
     return [{ head, branches }]
   }
@@ -167,7 +169,7 @@ function missesEdit(rule: ConflictRule, sides: EntrySides): boolean {
   const { kind } = rule
   const isEdit = ({ type }: LiveCell): boolean => (kind.name === 'text' ? type === text.id : isEditable(type))
   const [editedHere, editedThere] = [sides.ours.some(isEdit), sides.theirs.some(isEdit)]
-  if (kind.name !== forDeletions) return forEdits.has(kind.name) && editedHere && editedThere
+  if (kind.name !== deletionRule) return editRules.has(kind.name) && editedHere && editedThere
   // A side that removed values and wrote none has deleted the entry. One that wrote too has only compacted it.
   if (editedHere === editedThere) return false
   return (editedHere ? sides.removedThere : sides.removedHere).some(isEditable)
@@ -175,7 +177,7 @@ function missesEdit(rule: ConflictRule, sides: EntrySides): boolean {
 
 /** The newest write among these values. */
 function exampleOf(cells: readonly LiveCell[]): Branch | undefined {
-  const delta = deltasBehind(cells).toSorted(byTime).at(-1)
+  const delta = rebuildDeltas(cells).toSorted(byTime).at(-1)
   return (
     delta &&
     branchOf(

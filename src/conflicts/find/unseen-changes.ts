@@ -15,7 +15,7 @@ interface LiveWrites {
   readonly remaining: ReadonlyMap<OriginId, number>
 }
 
-/** Divides the live siblings of an entry into those that a read saw and those that came later. */
+/** Partitions the live siblings of an entry into those that a read saw and those that came later. */
 export function liveWritesSince(entry: Entry, saw: ReadonlyVector): LiveWrites {
   const later = new Map<string, Sibling>()
   const remaining = new Map<OriginId, number>()
@@ -38,20 +38,21 @@ export function liveWritesSince(entry: Entry, saw: ReadonlyVector): LiveWrites {
 }
 
 /**
- * The deltas of other agents that changed an entry after the read on which a write is based: its removals, its live
- * writes, and edits of a document that were folded into a snapshot since. The last may include the writer's own.
+ * Returns the deltas of other agents that changed an entry after the read on which a write is based: removals, live
+ * writes, and document edits that have since been compacted into a snapshot. The last may include the writer's own.
  */
 export function unseenChanges(entry: Entry, basis: Basis, removals: Removals): readonly Dot[] {
   const { key, heads } = basis
   // Claims and budgets check each operation against their present state.
   if (entry.types().some((type) => typeOf(type)?.delete !== undefined)) return none
   const { later } = liveWritesSince(entry, heads)
-  const folded: Dot[] = []
-  // Newest first, because a snapshot may itself have been folded into a later one.
+  const compacted: Dot[] = []
+  // Newest first, because a snapshot may itself have been compacted into a later one.
   for (const removal of removals.of(key).toReversed()) {
-    const isFold = (dot: Dot): boolean => sameDot(dot, removal)
-    if (later.some(isFold) || folded.some(isFold)) folded.push(...removal.folded.filter((dot) => !covers(heads, dot)))
+    const isCompaction = (dot: Dot): boolean => sameDot(dot, removal)
+    if (later.some(isCompaction) || compacted.some(isCompaction))
+      compacted.push(...removal.folded.filter((dot) => !covers(heads, dot)))
   }
   const changes = [...removals.after(key, basis), ...later].filter((change) => !basis.knows(change))
-  return [...new Map([...changes, ...folded].map((dot) => [dotName(dot), dot])).values()]
+  return [...new Map([...changes, ...compacted].map((dot) => [dotName(dot), dot])).values()]
 }

@@ -7,7 +7,7 @@ import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { deletionOf } from '../rules/edits.ts'
 import { declareRules } from '../rule-set.ts'
-import { Window } from './window.ts'
+import { DeltaWindow } from './window.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 
 const origins = ['a', 'b'].map((letter) => letter.repeat(16) as OriginId)
@@ -24,7 +24,7 @@ const { rules } = declareRules([
 class Logs {
   reads = 0
   readonly #heads = new Map<OriginId, number>()
-  readonly window = new Window(this as unknown as SpaceView, rules)
+  readonly window = new DeltaWindow(this as unknown as SpaceView, rules)
 
   write(origin: OriginId, count: number): void {
     this.#heads.set(origin, this.head(origin) + count)

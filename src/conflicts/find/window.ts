@@ -1,10 +1,14 @@
 /**
- * Recent deltas, indexed by what they touch, for the finder to compare with. The window is read from the log when a delta arrives whose
- * writer had not seen everything that is here. After that, new deltas are added as they come. While writers see each other's work it costs
- * nothing, and a restart has nothing to load. Its size is bounded: deltas that do not fit are read from the log again when they are needed.
+ * A window of recent deltas, indexed by what they touch, for the conflict detector to compare against. It is loaded
+ * from the log when a delta arrives whose writer had not seen everything on this node. After that, new deltas are added
+ * as they arrive. It costs nothing while writers see each other's work, and a restart has nothing to load. Its size is
+ * bounded: deltas that do not fit are read from the log again when needed.
  *
- * When a partition heals, a hundred thousand deltas arrive at once, and most are compared with one other or none. So the window keeps
- * deltas as bytes, and hashes of what they touch. A match of hashes is confirmed by decoding the delta.
+ * When a partition heals, a hundred thousand deltas may arrive at once, and most are compared with at most one other.
+ * The window therefore keeps deltas as bytes, with hashes of what they touch, and confirms a hash match by decoding the
+ * delta.
+ *
+ * The constants below are untuned.
  */
 import { limits } from '../../base/limits.ts'
 import { none } from '../../base/short-lists.ts'
@@ -15,42 +19,50 @@ import { Edits } from '../rules/edits.ts'
 import type { ConflictRule, Sort, Touch } from '../rules/rule.ts'
 import type { SpaceView, Unseen } from '../rules/space-view.ts'
 
-/** At least this much of each origin's log is read, even if the window is full. A guess: some seconds of a busy writer. */
-const alwaysReadBytes = 2 ** 18
-/** The window is emptied when it has more deltas than this number, plus this many times the most that a writer lacked recently. Guesses. */
-const spareDeltas = 1_000
-const spareTimes = 8
-/** The window is also emptied after this many deltas in a row whose writers had seen everything. A guess: they are in touch again. */
-const idleDeltas = 256
-/** Roughly the memory for a delta beside its bytes. */
-const deltaBytes = 256
-/** How many decoded deltas are kept. A guess: four times as many as one write is compared with. */
-const decodedKept = 1024
+/** Minimum bytes read from each origin's log, even if the window is full: a few seconds of a busy writer. */
+const minReadBytes = 2 ** 18
+/**
+ * The window is cleared when it holds more than `slackDeltas` plus `slackFactor` times the largest recent lag of a
+ * writer.
+ */
+const slackDeltas = 1_000
+const slackFactor = 8
+/**
+ * The window is also cleared after this many consecutive deltas whose writers had seen everything, which suggests that
+ * they are in sync again.
+ */
+const maxIdleDeltas = 256
+/** Approximate memory overhead per delta, in addition to its bytes. */
+const deltaOverheadBytes = 256
+/** Size of the cache of decoded deltas: four times as many as one write is compared with. */
+const maxDecodedDeltas = 1024
 
 interface StoredDelta extends Dot {
   readonly body: Uint8Array
 }
 
-/** A delta that touched something, and the one that touched the same before it. */
-interface Toucher {
+/** A node in the linked list of deltas that touched one bucket, newest first. */
+interface TouchListNode {
   readonly stored: StoredDelta
-  readonly before: Toucher | undefined
+  readonly before: TouchListNode | undefined
 }
 
-export class Window {
+export class DeltaWindow {
   readonly #space: SpaceView
   readonly #rules: readonly ConflictRule[]
   /** The range of each origin's log that was read. */
   readonly #ranges = new Map<OriginId, { readonly from: number; readonly to: number }>()
-  /** For each thing that deltas have touched, the last of them. */
-  readonly #index = new Map<number, Toucher>()
+  /** Maps the hash of each touched bucket to the last delta that touched it. */
+  readonly #index = new Map<number, TouchListNode>()
   readonly #decoded = new Map<StoredDelta, DeltaTouches>()
   #size = 0
   #sizeBytes = 0
-  /** The most deltas that a writer lacked since the window was emptied. */
-  #mostLacked = 0
+  /** The largest number of deltas that any writer had not seen, since the window was last cleared. */
+  #maxLag = 0
   #idle = 0
-  /** How many deltas could not be compared, because they had left the log or found no room in the window. */
+  /**
+   * The number of deltas that could not be compared because they were pruned from the log or did not fit in the window.
+   */
   missed = 0
 
   constructor(space: SpaceView, rules: readonly ConflictRule[]) {
@@ -58,19 +70,19 @@ export class Window {
     this.#rules = rules
   }
 
-  /** Makes sure that the window has everything that a writer had not seen. */
+  /** Ensures that the window contains everything that a writer had not seen. */
   want(unseen: readonly Unseen[]): void {
     this.#idle = 0
-    if (unseen.every((one) => this.#has(one))) return
-    const lacked = unseen.reduce((sum, [origin, from]) => sum + this.#space.head(origin) + 1 - from, 0)
-    this.#mostLacked = Math.max(this.#mostLacked, lacked)
+    if (unseen.every((range) => this.#has(range))) return
+    const lag = unseen.reduce((sum, [origin, from]) => sum + this.#space.head(origin) + 1 - from, 0)
+    this.#maxLag = Math.max(this.#maxLag, lag)
     if (this.#isTooLarge) {
       this.clear()
-      this.#mostLacked = lacked
+      this.#maxLag = lag
     }
-    // Half of the window stays free, so that it is not emptied again soon. The origins share the other half.
+    // Leave half of the window free, so that it is not cleared again soon. The origins share the other half.
     let left = unseen.length
-    for (const one of unseen) this.#read(one, (limits.windowBytes / 2 - this.#sizeBytes) / left--)
+    for (const range of unseen) this.#read(range, (limits.windowBytes / 2 - this.#sizeBytes) / left--)
   }
 
   #has([origin, from]: Unseen): boolean {
@@ -78,27 +90,29 @@ export class Window {
     return range !== undefined && range.from <= from && range.to === this.#space.head(origin)
   }
 
-  #read([origin, from]: Unseen, roomBytes: number): void {
+  #read([origin, from]: Unseen, budgetBytes: number): void {
     const head = this.#space.head(origin)
     const range = this.#ranges.get(origin)
     // Deltas between an earlier range and this one were uncontended, and are not read.
-    const known = range !== undefined && range.to >= from - 1 ? range : { from: head + 1, to: head }
-    const first = Math.min(known.from, Math.max(from, this.#space.floor(origin)))
+    const loaded = range !== undefined && range.to >= from - 1 ? range : { from: head + 1, to: head }
+    const first = Math.min(loaded.from, Math.max(from, this.#space.floor(origin)))
     this.missed += Math.max(0, first - from)
-    this.#load(origin, first, known.from - 1, roomBytes)
-    this.#load(origin, known.to + 1, head, roomBytes)
+    this.#load(origin, first, loaded.from - 1, budgetBytes)
+    this.#load(origin, loaded.to + 1, head, budgetBytes)
     this.#ranges.set(origin, { from: first, to: head })
   }
 
-  /** Reads the newest deltas first, because they stay if there is not enough room, and adds them in order. */
-  #load(origin: OriginId, from: number, to: number, roomBytes: number): void {
+  /**
+   * Reads a range newest first, so that the newest deltas are kept if the budget runs out, and then adds them in order.
+   */
+  #load(origin: OriginId, from: number, to: number, budgetBytes: number): void {
     const read: StoredDelta[] = []
-    let leftBytes = Math.max(roomBytes, alwaysReadBytes)
+    let leftBytes = Math.max(budgetBytes, minReadBytes)
     let seq = to + 1
     while (seq > from && leftBytes > 0) {
       const body = this.#space.body({ origin, seq: --seq })
       if (body === undefined) continue
-      leftBytes -= deltaBytes + body.length
+      leftBytes -= deltaOverheadBytes + body.length
       read.push({ origin, seq, body })
     }
     this.missed += seq - from
@@ -106,8 +120,8 @@ export class Window {
   }
 
   /**
-   * Whether the window has the log of this origin up to the delta before this one, and room for more. Then it should take in this delta
-   * too, because the next writers may not have seen it either.
+   * Reports whether the window holds this origin's log up to the preceding delta and has spare capacity. If so, this
+   * delta should be added too, because the next writers may not have seen it either.
    */
   isNext({ origin, seq }: Dot): boolean {
     return this.#ranges.get(origin)?.to === seq - 1 && !this.#isTooLarge
@@ -120,7 +134,7 @@ export class Window {
   }
 
   get #isTooLarge(): boolean {
-    return this.#size > spareDeltas + spareTimes * this.#mostLacked || this.#sizeBytes > limits.windowBytes
+    return this.#size > slackDeltas + slackFactor * this.#maxLag || this.#sizeBytes > limits.windowBytes
   }
 
   /** What a delta touches under each rule. A rule that cannot read it does not stop the others. */
@@ -137,13 +151,13 @@ export class Window {
       for (const touch of ofRule) {
         const sort = this.#sortOf(at, touch)
         if (sort === undefined) continue
-        const name = nameOf(at, touch.bucket, sort)
+        const name = bucketHash(at, touch.bucket, sort)
         const before = this.#index.get(name)
         if (before?.stored !== stored) this.#index.set(name, { stored, before })
       }
     }
     this.#size++
-    this.#sizeBytes += deltaBytes + stored.body.length
+    this.#sizeBytes += deltaOverheadBytes + stored.body.length
   }
 
   #sortOf(rule: number, touch: Touch): Sort {
@@ -156,24 +170,25 @@ export class Window {
    * each sort.
    */
   unseen(rule: number, touch: Touch, seen: (dot: Dot) => boolean): readonly Candidate[] {
-    const found: Candidate[] = []
+    const candidates: Candidate[] = []
     const own = this.#sortOf(rule, touch)
-    if (own === undefined) return found
+    if (own === undefined) return candidates
     for (const sort of this.#rules[rule]?.kind.sort === undefined ? oneSort : sorts) {
-      if (sort === 0 || sort !== own) this.#collect(found, rule, touch.bucket, sort, seen)
+      if (sort === 0 || sort !== own) this.#collect(candidates, rule, touch.bucket, sort, seen)
     }
-    return found
+    return candidates
   }
 
-  #collect(found: Candidate[], rule: number, bucket: string, sort: Sort, seen: (dot: Dot) => boolean): void {
-    const most = found.length + limits.casePairs
-    let toucher = this.#index.get(nameOf(rule, bucket, sort))
-    for (; toucher !== undefined && found.length < most; toucher = toucher.before) {
-      const { stored } = toucher
+  #collect(candidates: Candidate[], rule: number, bucket: string, sort: Sort, seen: (dot: Dot) => boolean): void {
+    const maxLength = candidates.length + limits.casePairs
+    let node = this.#index.get(bucketHash(rule, bucket, sort))
+    for (; node !== undefined && candidates.length < maxLength; node = node.before) {
+      const { stored } = node
       if (seen(stored)) continue
       const delta = this.#touchesOf(stored)
       for (const touch of delta.in(this.#rules[rule] as ConflictRule, bucket)) {
-        if (this.#sortOf(rule, touch) === sort && found.length < most) found.push(candidateOf(touch, delta))
+        if (this.#sortOf(rule, touch) === sort && candidates.length < maxLength)
+          candidates.push(candidateOf(touch, delta))
       }
     }
   }
@@ -182,7 +197,7 @@ export class Window {
     let delta = this.#decoded.get(stored)
     if (delta === undefined) {
       delta = new DeltaTouches(editsOf(stored))
-      if (this.#decoded.size >= decodedKept) this.#decoded.clear()
+      if (this.#decoded.size >= maxDecodedDeltas) this.#decoded.clear()
       this.#decoded.set(stored, delta)
     }
     return delta
@@ -190,14 +205,14 @@ export class Window {
 
   /** Call this for a delta whose writer had seen everything. */
   idle(): void {
-    if (this.#ranges.size > 0 && ++this.#idle > idleDeltas) this.clear()
+    if (this.#ranges.size > 0 && ++this.#idle > maxIdleDeltas) this.clear()
   }
 
   clear(): void {
     this.#idle = 0
     this.#size = 0
     this.#sizeBytes = 0
-    this.#mostLacked = 0
+    this.#maxLag = 0
     this.#ranges.clear()
     this.#index.clear()
     this.#decoded.clear()
@@ -211,8 +226,8 @@ function editsOf({ origin, seq, body }: StoredDelta): Edits {
 const sorts = [0, 1, 2] as const
 const oneSort = [0] as const
 
-/** A number for touches of one sort in a bucket of a rule (FNV-1a). Other buckets may have the same, so each match is confirmed. */
-function nameOf(rule: number, bucket: string, sort: Sort): number {
+/** Hashes a rule, bucket and sort with FNV-1a. Buckets may collide, so each match must be confirmed. */
+function bucketHash(rule: number, bucket: string, sort: Sort): number {
   let hash = 0x811c9dc5 | 0
   for (let at = 0; at < bucket.length; at++) hash = Math.imul(hash ^ bucket.charCodeAt(at), 0x01000193)
   return Math.imul(hash ^ (rule * sorts.length + (sort ?? 0)), 0x01000193)

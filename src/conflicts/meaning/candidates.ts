@@ -1,9 +1,10 @@
 /**
- * Selects the pairs of writes that a detector judges. They follow from the present state alone, so nodes with equal
- * entries select the same pairs under the same ids, whether they met through the log or through a snapshot.
+ * Selects the pairs of writes that a detector evaluates. The pairs are derived from the current state alone, so nodes
+ * with equal entries select the same pairs under the same ids, whether they synchronized through the log or through a
+ * snapshot.
  */
 import { jsonOf } from '../../base/json.ts'
-import { valueIn } from '../../base/msgpack.ts'
+import { tryDecodeValue } from '../../base/msgpack.ts'
 import { isObject, type Value } from '../../base/value.ts'
 import type { Entry } from '../../crdt/change.ts'
 import type { Delta } from '../../crdt/delta.ts'
@@ -14,9 +15,9 @@ import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { text } from '../../crdt/types/text.ts'
 import { isSystemKey } from '../../replica/system-keys.ts'
-import { systemName, taskPrefix } from '../../tasks/task.ts'
+import { systemTaskPrefix, taskPrefix } from '../../tasks/task.ts'
 import { plainDot } from '../dots.ts'
-import { Edits, namesIn, type Put } from '../rules/edits.ts'
+import { Edits, fieldNamesOf, type Put } from '../rules/edits.ts'
 import { meaningSettings, type MeaningSettings } from '../rules/meaning.ts'
 import { byTime, type ConflictRule, type Timed } from '../rules/rule.ts'
 import { passagesOf } from './passages.ts'
@@ -29,7 +30,9 @@ export interface DetectorSide {
   readonly agent: string
   /** The write. For a text, the edits that one writer made to the passage. */
   readonly dots: readonly Dot[]
-  /** What it says: a string as it is, other values as JSON, a record as `field: value` lines, or the passage. */
+  /**
+   * The content: a string verbatim, other values as JSON, a record as `field: value` lines, or the passage of a text.
+   */
   readonly text: string
 }
 
@@ -55,7 +58,7 @@ export const comparedTypes: readonly number[] = [register.id, record.id, log.id,
 /** Whether a rule sends the values of an entry to its detector. */
 export function isWatched({ prefix, except }: ConflictRule, key: string): boolean {
   // The tasks of a detector must not become its candidates. Other tasks are compared only if the prefix asks for them.
-  if (isSystemKey(key) || key.startsWith(taskPrefix + systemName)) return false
+  if (isSystemKey(key) || key.startsWith(taskPrefix + systemTaskPrefix)) return false
   if (key.startsWith(taskPrefix) && !prefix.startsWith(taskPrefix)) return false
   return key.startsWith(prefix) && !except.some((excluded) => key.startsWith(excluded))
 }
@@ -99,7 +102,7 @@ export class Candidates {
       edits.find((edit) => sameDot(edit, dots.at(-1) as Dot))?.time ?? 0
     const pairs = passagesOf(entry, edits).flatMap(({ key, merged, sides }) => {
       const statements = sides.map(({ agent, dots, text }) => ({ key, agent, dots, text }))
-      return pairsIn(statements.sort((a, b) => timeOf(a) - timeOf(b))).map(([older, newer]) => {
+      return differingPairs(statements.sort((a, b) => timeOf(a) - timeOf(b))).map(([older, newer]) => {
         return { ...this.#pair(older, newer, timeOf(newer)), merged }
       })
     })
@@ -108,7 +111,7 @@ export class Candidates {
 
   /** The newest first. */
   get pairs(): CandidatePair[] {
-    const valuePairs = pairsIn(this.#writes)
+    const valuePairs = differingPairs(this.#writes)
       .filter(([older, newer]) => areIndependent(older, newer))
       .map(([older, newer]) => this.#pair(older, newer, newer.time))
     return [...valuePairs, ...this.#passagePairs].reverse().sort((a, b) => b.time - a.time)
@@ -121,14 +124,17 @@ export class Candidates {
   }
 }
 
-/** All pairs that differ in what they say, in the order of the list. */
-function pairsIn<Side extends DetectorSide>(sides: readonly Side[]): (readonly [Side, Side])[] {
+/** Returns all pairs whose texts differ, in list order. */
+function differingPairs<Side extends DetectorSide>(sides: readonly Side[]): (readonly [Side, Side])[] {
   return sides.flatMap((newer, at) =>
     sides.slice(0, at).flatMap((older) => (older.text === newer.text ? [] : [[older, newer] as const])),
   )
 }
 
-/** An agent that adds to its own entry is not second-guessed, unless it wrote one cell twice concurrently. */
+/**
+ * Reports whether two writes should be compared. An agent's additions to its own entry are not, unless it wrote one
+ * cell twice concurrently.
+ */
 function areIndependent(a: ValueWrite, b: ValueWrite): boolean {
   if (sameDot(a, b)) return false
   return a.key !== b.key || a.agent !== b.agent || a.paths.some((path) => b.paths.includes(path))
@@ -137,14 +143,18 @@ function areIndependent(a: ValueWrite, b: ValueWrite): boolean {
 /** Undefined if the write has no string in the compared fields. */
 function valueWriteOf(key: string, delta: Delta, fields: MeaningSettings['fields']): ValueWrite | undefined {
   const isCompared = ({ type, path }: Put): boolean =>
-    type === record.id ? fields?.includes(namesIn(path)[0] ?? '') !== false : type === register.id || type === log.id
-  const cells = new Edits(delta).puts.filter(isCompared).map((put) => ({ ...put, value: valueIn(put.value) ?? null }))
+    type === record.id
+      ? fields?.includes(fieldNamesOf(path)[0] ?? '') !== false
+      : type === register.id || type === log.id
+  const cells = new Edits(delta).puts
+    .filter(isCompared)
+    .map((put) => ({ ...put, value: tryDecodeValue(put.value) ?? null }))
   if (!cells.some(({ value }) => hasString(value))) return undefined
   const lines = cells.flatMap(({ type, path, value }) => {
-    const shown = typeof value === 'string' ? value : JSON.stringify(jsonOf(value))
-    if (type !== record.id) return [shown]
+    const rendered = typeof value === 'string' ? value : JSON.stringify(jsonOf(value))
+    if (type !== record.id) return [rendered]
     // An object in a record is stored as `{}` and its fields.
-    return isObject(value) ? [] : [`${namesIn(path).join('.')}: ${shown}`]
+    return isObject(value) ? [] : [`${fieldNamesOf(path).join('.')}: ${rendered}`]
   })
   const { agent, time } = delta
   const dot = plainDot(delta)

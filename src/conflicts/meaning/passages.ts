@@ -1,22 +1,22 @@
 /**
- * Reconstructs the passages of a text that some edits changed: how each reads after the merge, and how each writer
+ * Reconstructs the passages of a text that a set of edits changed: how each reads after the merge, and how each writer
  * left it. A passage is a line, or several lines if an edit spans them.
  *
- * Yjs keeps the position of a deleted character but not the character, so that comes from the edit that inserted it.
- * If that edit was folded into a snapshot since, an ellipsis stands for the deleted text.
+ * Yjs keeps the position of a deleted character but not the character itself, which is recovered from the edit that
+ * inserted it. If that edit has since been compacted into a snapshot, an ellipsis replaces the deleted text.
  */
 import { limits } from '../../base/limits.ts'
 import { firstIndex } from '../../base/search.ts'
 import type { Entry } from '../../crdt/change.ts'
 import type { Delta } from '../../crdt/delta.ts'
 import type { Dot } from '../../crdt/dot.ts'
-import { binOf, copyBehind, isTooLarge } from '../../crdt/types/document-copy.ts'
+import { binOf, materializeDocument, isTooLarge } from '../../crdt/types/document-copy.ts'
 import { yjs } from '../../crdt/types/document-libraries.ts'
-import { text, TextCopy } from '../../crdt/types/text.ts'
+import { text, MaterializedText } from '../../crdt/types/text.ts'
 import { checkUpdate, type Struct, type UnitId } from '../../crdt/types/yjs-check.ts'
 import type { Conflict } from '../decide/evidence.ts'
 import { plainDot } from '../dots.ts'
-import { isEdit, updatesIn } from '../rules/document.ts'
+import { isEdit, parseYjsUpdates } from '../rules/document.ts'
 import { Edits } from '../rules/edits.ts'
 import { byTime } from '../rules/rule.ts'
 import { rangesOf, UnitRanges, type UnitRange } from '../rules/unit-ranges.ts'
@@ -59,17 +59,17 @@ const lineBreak: Run = { client: -1, clock: 0, length: 1, text: '\n' }
 const contextLength = 1_000
 
 /**
- * The passages that these deltas edited. An edit on which another writer has built is common ground, not a side.
- * Throws `too_large` if the document does not fit into memory.
+ * Returns the passages that these deltas edited. An edit on which another writer has built counts as common ancestry,
+ * not as a side. Throws `too_large` if the document does not fit in memory.
  */
 export function passagesOf(entry: Entry, deltas: readonly Delta[]): Passage[] {
   const all = deltas.toSorted(byTime).flatMap((delta) => editOf(entry.key, delta) ?? [])
   const edits = all.filter((edit) => !all.some((other) => buildsOn(other, edit)))
   if (edits.length === 0) return []
-  const runs = runsOf(copyBehind(entry.cells(text.id), TextCopy).doc, edits)
-  let structs: ReturnType<typeof structsIn> | undefined
+  const runs = runsOf(materializeDocument(entry.cells(text.id), MaterializedText).doc, edits)
+  let structs: ReturnType<typeof structsByClient> | undefined
   const textOf = (run: Run): string =>
-    run.text ?? deletedText(run, (structs ??= structsIn(entry)).get(run.client) ?? [])
+    run.text ?? deletedText(run, (structs ??= structsByClient(entry)).get(run.client) ?? [])
   return spansOf(runs, edits).map((span) => {
     const inside = runs.slice(span.from, span.to + 1)
     const before = contextOf(runs, span.from, -1)
@@ -111,7 +111,7 @@ export function passagesOfCase(
 }
 
 function editOf(key: string, delta: Delta): TextEdit | undefined {
-  const updates = updatesIn(
+  const updates = parseYjsUpdates(
     new Edits(delta).puts.filter((put) => put.key === key && put.type === text.id && isEdit(put)),
   )
   if (updates.length === 0) return undefined
@@ -142,7 +142,7 @@ function removes(edits: readonly TextEdit[], run: Run): boolean {
 }
 
 /** All texts of a document in order, split wherever the range of an edit begins or ends. */
-function runsOf(doc: TextCopy['doc'], edits: readonly TextEdit[]): Run[] {
+function runsOf(doc: MaterializedText['doc'], edits: readonly TextEdit[]): Run[] {
   const { ContentDeleted, ContentString, ContentType } = yjs()
   const ranges = edits.flatMap(({ inserted, removed }) => [...inserted.all(), ...removed.all()])
   const cutsByClient = new Map<number, readonly number[]>()
@@ -153,7 +153,7 @@ function runsOf(doc: TextCopy['doc'], edits: readonly TextEdit[]): Run[] {
     )
   }
   const runs: Run[] = []
-  const visit = (first: TextCopy['root']['_start']): void => {
+  const visit = (first: MaterializedText['root']['_start']): void => {
     for (let item = first; item !== null; item = item.right) {
       const { content, deleted, id } = item
       if (content instanceof ContentType && !deleted) visit(content.type._start)
@@ -164,8 +164,8 @@ function runsOf(doc: TextCopy['doc'], edits: readonly TextEdit[]): Run[] {
       for (let clock = id.clock; clock < end; cut++) {
         const next = Math.min(cuts[cut] ?? end, end)
         const isLive = content instanceof ContentString && !deleted
-        const shown = isLive ? content.str.slice(clock - id.clock, next - id.clock) : undefined
-        runs.push({ client: id.client, clock, length: next - clock, text: shown })
+        const liveText = isLive ? content.str.slice(clock - id.clock, next - id.clock) : undefined
+        runs.push({ client: id.client, clock, length: next - clock, text: liveText })
         clock = next
       }
     }
@@ -212,8 +212,10 @@ function contextOf(runs: readonly Run[], start: number, step: 1 | -1): string {
   return step === 1 ? context.slice(0, contextLength) : context.slice(-contextLength)
 }
 
-/** The insertions that the cells of a text still contain, by client. Their starts and their ends both ascend. */
-function structsIn(entry: Entry): ReadonlyMap<number, readonly Struct[]> {
+/**
+ * Returns the insertions that the cells of a text still contain, by client, in ascending order of both start and end.
+ */
+function structsByClient(entry: Entry): ReadonlyMap<number, readonly Struct[]> {
   const values = Array.from(entry.cells(text.id).all()).flatMap(([, siblings]) => siblings.map(({ value }) => value))
   const all = values.flatMap((value) => {
     const update = checkUpdate(binOf(value) ?? new Uint8Array(0))
@@ -235,11 +237,11 @@ function endOf(struct: Struct): number {
 
 function deletedText({ clock, length }: Run, structs: readonly Struct[]): string {
   const end = clock + Math.min(length, limits.passageLength)
-  let found = ''
-  for (let at = clock; at < end; at = clock + found.length) {
+  let recovered = ''
+  for (let at = clock; at < end; at = clock + recovered.length) {
     const struct = structs[firstIndex(structs.length, (index) => endOf(structs[index] as Struct) > at)]
-    if (struct === undefined || struct.clock > at) return `${found}…`
-    found += struct.text.slice(at - struct.clock, end - struct.clock)
+    if (struct === undefined || struct.clock > at) return `${recovered}…`
+    recovered += struct.text.slice(at - struct.clock, end - struct.clock)
   }
-  return found
+  return recovered
 }

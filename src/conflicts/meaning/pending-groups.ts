@@ -1,6 +1,7 @@
 /**
- * The groups of entries that have changed since a detector last looked at them. A group is stored in a local row, in
- * the batch of the write that changed it, so a crash loses none. Any number of writes to a group make one row.
+ * Tracks the groups of entries that have changed since a detector last examined them. A group is stored in a local row,
+ * in the same batch as the write that changed it, so none is lost in a crash. Any number of writes to a group share one
+ * row.
  */
 import { digestOf } from '../../base/digest.ts'
 import { limits } from '../../base/limits.ts'
@@ -43,9 +44,9 @@ export class PendingGroups {
   readonly #groups = new Map<string, PendingGroup>()
   /** The rules whose detectors this node has. */
   rules: readonly ConflictRule[] = []
-  /** The names of the rules whose detectors it lacks. */
+  /** The names of the rules whose detectors this node does not have. */
   notEvaluated: readonly string[] = []
-  /** Groups that found no room, and pairs on which a detector failed. */
+  /** The number of groups dropped at the limit, plus pairs on which a detector failed. */
   missed: number = 0
 
   constructor(config: PendingGroupsConfig) {
@@ -62,7 +63,7 @@ export class PendingGroups {
     return this.#groups.size
   }
 
-  /** In the order in which they became pending or were postponed. */
+  /** Returns the groups in the order in which they became pending or were postponed. */
   all(): Iterable<PendingGroup> {
     return this.#groups.values()
   }
@@ -88,10 +89,10 @@ export class PendingGroups {
       const id = digestOf([rule.name, groupOfKey(rule, key).key])
       const group = this.#groups.get(id)
       if (group === undefined && this.#groups.size >= limits.pendingGroups) this.missed++
-      else if (group === undefined) this.#keep(this.#add({ id, rule: rule.name, key, since: time, version: 0 }))
+      else if (group === undefined) this.#persist(this.#add({ id, rule: rule.name, key, since: time, version: 0 }))
       else {
         group.version++
-        if (time < group.since) this.#keep(Object.assign(group, { since: time }))
+        if (time < group.since) this.#persist(Object.assign(group, { since: time }))
       }
     }
   }
@@ -121,7 +122,7 @@ export class PendingGroups {
     this.#add({ id: reader.string(), rule: reader.string(), key: reader.string(), since: reader.uint(), version: 0 })
   }
 
-  #keep({ id, rule, key, since }: PendingGroup): void {
+  #persist({ id, rule, key, since }: PendingGroup): void {
     const { space, replica } = this.#config
     const row = new Writer(256)
     row.string(space.name)

@@ -1,6 +1,6 @@
 /**
- * Cases that an agent or a detector reports. The id follows from the entries and the dots alone, so repeated reports,
- * and reports from both sides of a partition, make one case. A report does not reopen a case that was decided.
+ * Cases raised by an agent or a detector. The id is derived from the entries and dots alone, so repeated reports, and
+ * reports from both sides of a partition, produce one case. A report does not reopen a case that has been decided.
  */
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
@@ -74,8 +74,8 @@ function findingOf(space: Space, report: CaseReport): Finding {
   const parts = [...branches.values()].flatMap((branch) => branch.parts)
   const untouched = keys.find((key) => !parts.some((part) => part.key === key))
   if (untouched !== undefined) {
-    const why = report.dots === undefined ? 'does not exist' : 'must be changed by one of the dots'
-    throw new SkeinError('not_found', `raise: entry ${untouched} ${why}`, { key: untouched })
+    const problem = report.dots === undefined ? 'does not exist' : 'must be changed by one of the dots'
+    throw new SkeinError('not_found', `raise: entry ${untouched} ${problem}`, { key: untouched })
   }
   const subject = subjectOf(keys, dots)
   return {

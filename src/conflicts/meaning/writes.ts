@@ -1,4 +1,4 @@
-/** Reads writes back from an entry or the log, with their full values. Cases keep only values up to 4 KiB. */
+/** Reads writes back from an entry or the log, with their full values. Cases record only values up to 4 KiB. */
 import { limits } from '../../base/limits.ts'
 import type { Entry } from '../../crdt/change.ts'
 import type { Delta } from '../../crdt/delta.ts'
@@ -8,7 +8,7 @@ import { log } from '../../crdt/types/log.ts'
 import { text } from '../../crdt/types/text.ts'
 import type { BranchPart, Case } from '../record/case.ts'
 import { isEdit } from '../rules/document.ts'
-import { deltasBehind, type LiveCell, type Put } from '../rules/edits.ts'
+import { rebuildDeltas, type LiveCell, type Put } from '../rules/edits.ts'
 import { byTime } from '../rules/rule.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 
@@ -30,10 +30,13 @@ function liveCells(entry: Entry): LiveCell[] {
   })
 }
 
-/** The writes whose values an entry still holds, oldest first. Snapshots of a text are not writes of their author. */
+/**
+ * Returns the writes whose values an entry still holds, oldest first. Text snapshots are excluded, because they are not
+ * their author's writes.
+ */
 export function liveWrites(entry: Entry): readonly Delta[] {
   const cells = liveCells(entry).filter((cell) => cell.type !== text.id || isEdit(cell as LiveCell & Put))
-  return deltasBehind(cells).toSorted(byTime)
+  return rebuildDeltas(cells).toSorted(byTime)
 }
 
 /** A delta from the log, or else the part of it that is still live in these entries. */
@@ -41,7 +44,9 @@ export function writeAt(source: WriteSource, dot: Dot, keys: readonly string[]):
   const logged = source.delta(dot)
   if (logged !== undefined) return logged
   const cells = keys.flatMap((key) => liveCells(source.entry(key)))
-  return deltasBehind(cells.map((cell) => ({ ...cell, siblings: cell.siblings.filter((own) => sameDot(own, dot)) })))[0]
+  return rebuildDeltas(
+    cells.map((cell) => ({ ...cell, siblings: cell.siblings.filter((own) => sameDot(own, dot)) })),
+  )[0]
 }
 
 /**

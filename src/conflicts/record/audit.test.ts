@@ -4,7 +4,7 @@ import { jsonOf } from '../../base/json.ts'
 import { record } from '../../crdt/types/record.ts'
 import type { Choice } from './choice.ts'
 import type { Conflict } from '../decide/evidence.ts'
-import { Audit, AuditCheck, auditHead, auditLines, auditPages, breakAt } from './audit.ts'
+import { Audit, AuditVerifier, auditHead, auditLines, auditPages, findChainBreak } from './audit.ts'
 import type { AuditLine, AuditReport } from './audit.ts'
 import { History, type Site } from '../../../test/support/conflicts/conflicts.test-kit.ts'
 import { localKey } from '../../replica/row-keys.ts'
@@ -16,7 +16,7 @@ function lines(site: Site): AuditLine[] {
 }
 
 function checked(rows: MapRows): AuditReport {
-  const check = new AuditCheck(auditHead(rows))
+  const check = new AuditVerifier(auditHead(rows))
   for (const [key, page] of rows.list(auditPages())) check.take(key, page)
   return check.end()
 }
@@ -79,7 +79,7 @@ test('[M27] changed, missing and inserted lines are found', () => {
     const keys = rows.map(([key]) => key.slice())
     const pages = rows.map(([, page]) => page.slice())
     spoil(pages, keys)
-    const check = new AuditCheck(auditHead(a.rows))
+    const check = new AuditVerifier(auditHead(a.rows))
     for (const [at, page] of pages.entries()) check.take(keys[at] as Uint8Array, page)
     return check.end()
   }
@@ -165,7 +165,7 @@ test('[M27] a copy shows where a line was changed or left out (A-14)', () => {
   const [, a] = story()
   const copy = lines(a).map((line) => JSON.parse(JSON.stringify(jsonOf(line))) as AuditLine)
   const broken = (some: readonly AuditLine[]): (string | undefined)[] =>
-    some.map((line, at) => breakAt(line, some[at - 1])).filter((one) => one !== undefined)
+    some.map((line, at) => findChainBreak(line, some[at - 1])).filter((one) => one !== undefined)
   expect(broken(copy)).toEqual([])
   expect(broken(copy.toSpliced(3, 1))).toEqual(['lines before it are missing'])
   expect(broken(copy.with(2, { ...(copy[2] as AuditLine), agent: 'eve' }))).toEqual(['it was changed'])

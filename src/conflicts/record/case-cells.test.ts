@@ -4,7 +4,7 @@ import { pathOf, type Path } from '../../crdt/merge-cell.ts'
 import { originId } from '../../crdt/dot.ts'
 import type { Cells } from '../../crdt/type.ts'
 import { dotPath } from './case-cells.ts'
-import { threadIn } from './thread.ts'
+import { readDecisionHistory } from './thread.ts'
 
 const origin = originId('0123456789abcdef'.repeat(2))
 
@@ -25,7 +25,7 @@ const sequences = [7, 8, 16, 31, 32, 53].flatMap((bits) => [2 ** bits - 2, 2 ** 
 test('the path of a dot is canonical and can be decoded', () => {
   for (const seq of [1, ...sequences]) {
     expect(dotPath('branch', { origin, seq })).toBe(pathOf(['b', origin, seq]))
-    expect(threadIn(decided(pathOf(['d', origin, seq])))).toMatchObject([{ origin, seq }])
+    expect(readDecisionHistory(decided(pathOf(['d', origin, seq])))).toMatchObject([{ origin, seq }])
   }
 })
 
@@ -40,5 +40,5 @@ test('a path that is not canonical names no cell', () => {
     '\u00ce\u0001',
     '\u0001\u0001',
   ])
-    expect(threadIn(decided(before + end))).toEqual([])
+    expect(readDecisionHistory(decided(before + end))).toEqual([])
 })

@@ -1,26 +1,27 @@
 /**
- * The cells of a case, which is a system entry. All cells but `more` stay for good:
+ * The cell layout of a case, which is a system entry. All cells except `more` are permanent:
  *
- *   ['head']            the rule and the subject, the same from every writer
- *   ['b', origin, seq]  a branch: what the delta with that dot did to the subject
- *   ['a', origin, seq]  an ancestor: an earlier value, from the log or from the deletion that removed it
- *   ['d', origin, seq]  a decision, at the dot of its delta: the branches that it settles, the choice, and what its writer knew
- *   ['v', agent]        why an agent or a detector raised the case; see `verdicts.ts`
- *   ['more']            there are more branches than are kept; the next decision removes it
+ * - `['head']`: the rule and the subject, identical from every writer.
+ * - `['b', origin, seq]`: a branch, that is, what the delta with that dot did to the subject.
+ * - `['a', origin, seq]`: an ancestor, an earlier value taken from the log or from the deletion that removed it.
+ * - `['d', origin, seq]`: a decision, at the dot of its delta, with the branches that it resolves, the choice, and what
+ *   its writer had seen.
+ * - `['v', agent]`: why an agent or a detector raised the case; see `verdicts.ts`.
+ * - `['more']`: present if there are more branches than are recorded. The next decision removes it.
  *
- * Each cell follows from the dot in its path, so two nodes that find the same conflict write the same cells. A cell may hold anything that
- * a faulty peer sent, so every reader here accepts all values.
+ * Each cell is determined by the dot in its path, so two nodes that detect the same conflict write the same cells. A
+ * cell may hold anything that a faulty peer sent, so every parser here tolerates arbitrary values.
  */
 import { binaryString, compareBytes, fromBinaryString, toHex } from '../../base/bytes.ts'
-import { encodeValue, valueIn } from '../../base/msgpack.ts'
-import { isObject, listIn, textIn, type Value } from '../../base/value.ts'
+import { encodeValue, tryDecodeValue } from '../../base/msgpack.ts'
+import { isObject, asList, asString, type Value } from '../../base/value.ts'
 import { pathOf, type Path, type Siblings } from '../../crdt/merge-cell.ts'
 import type { Delta } from '../../crdt/delta.ts'
-import { bytesOf, type Dot, type OriginId, type ReadonlyVector } from '../../crdt/dot.ts'
+import { originToBytes, type Dot, type OriginId, type ReadonlyVector } from '../../crdt/dot.ts'
 import { valueOfPath } from '../../crdt/types/reading.ts'
 import type { Ancestor, Branch, BranchPart, CaseDecision, CaseHead } from './case.ts'
-import { choiceIn, choiceValue } from './choice.ts'
-import { dotIn, dotOf, dotValue, dotsIn } from '../dots.ts'
+import { parseChoice, choiceValue } from './choice.ts'
+import { parseDot, dotOf, dotValue, parseDots } from '../dots.ts'
 import { caseIdOf } from '../keys.ts'
 import { deciders, safeOutcomes, severities } from '../rules/rule.ts'
 
@@ -42,7 +43,9 @@ const originHeader = '\u00d9\u0020'
 const originAt = 5
 const seqAt = originAt + 32
 
-/** The same as `pathOf([letter, origin, seq])`, but faster: healing a partition takes some twenty of them for each case. */
+/**
+ * Equivalent to `pathOf([letter, origin, seq])`, but faster: healing a partition builds about twenty paths per case.
+ */
 export function dotPath(kind: CellKind, { origin, seq }: Dot): Path {
   const isShort = seq >= 0x100 && seq < 0x1_0000
   return listOfThree + letters[kind] + originHeader + origin + (isShort ? shortSeq(seq) : pathOf(seq))
@@ -66,51 +69,61 @@ export function dotCellAt(path: Path): { readonly kind: CellKind; readonly dot: 
 }
 
 /**
- * Nodes of different versions may have written a cell differently. Every node takes the value with the greatest bytes.
+ * Decodes a cell's value. Nodes of different versions may have written it differently, so every node picks the sibling
+ * with the greatest bytes.
  */
 export function valueOfCell(siblings: Siblings): Value | undefined {
   let best: Uint8Array | undefined
   for (const { value } of siblings) if (best === undefined || compareBytes(value, best) > 0) best = value
-  return best && valueIn(best)
+  return best && tryDecodeValue(best)
 }
 
 function partValue({ key, type, path, act, value, cutBytes, over }: BranchPart): Value {
   return [key, type, fromBinaryString(path), act, value ?? (cutBytes > 0 ? cutBytes : null), over.map(dotValue)]
 }
 
-function partsIn(value: Value | undefined): BranchPart[] {
-  return listIn(value).flatMap((one) => {
-    const [key, type, path, act, held, over] = listIn(one)
+function parseParts(value: Value | undefined): BranchPart[] {
+  return asList(value).flatMap((item) => {
+    const [key, type, path, act, stored, over] = asList(item)
     if (typeof key !== 'string' || typeof type !== 'number' || !(path instanceof Uint8Array)) return []
     if (typeof act !== 'string') return []
-    const part = { key, type, path: binaryString(path), act, over: dotsIn(over) }
+    const part = { key, type, path: binaryString(path), act, over: parseDots(over) }
     // A number is the length of a value that was too long to keep.
-    return typeof held === 'number'
-      ? [{ ...part, value: undefined, cutBytes: held }]
-      : [{ ...part, value: held instanceof Uint8Array ? held : undefined, cutBytes: 0 }]
+    return typeof stored === 'number'
+      ? [{ ...part, value: undefined, cutBytes: stored }]
+      : [{ ...part, value: stored instanceof Uint8Array ? stored : undefined, cutBytes: 0 }]
   })
 }
 
 export function encodeHead({ after, decides, kind, rule, safe, severity, subject, target }: CaseHead): Uint8Array {
   const path = target?.path === undefined ? null : fromBinaryString(target.path)
-  const place = target ? [target.key, target.type, path] : null
-  // The fields are in the order of the encoding, so they need not be sorted.
-  return encodeValue({ after: after.map(dotValue), decides, kind, rule, safe, severity, subject, target: place })
+  const encodedTarget = target ? [target.key, target.type, path] : null
+  // The fields are listed in canonical order, so they need not be sorted.
+  return encodeValue({
+    after: after.map(dotValue),
+    decides,
+    kind,
+    rule,
+    safe,
+    severity,
+    subject,
+    target: encodedTarget,
+  })
 }
 
 export function headIn(value: Value | undefined): CaseHead | undefined {
   if (!isObject(value) || typeof value['rule'] !== 'string' || !Array.isArray(value['subject'])) return undefined
-  const [key, type, path] = listIn(value['target'])
+  const [key, type, path] = asList(value['target'])
   const hasTarget = typeof key === 'string' && typeof type === 'number'
   return {
     rule: value['rule'],
-    kind: textIn(value['kind']) ?? '',
-    severity: severities.find((one) => one === value['severity']) ?? 'medium',
-    safe: safeOutcomes.find((one) => one === value['safe']) ?? 'keep-both',
-    decides: deciders.find((one) => one === value['decides']) ?? 'agent',
+    kind: asString(value['kind']) ?? '',
+    severity: severities.find((severity) => severity === value['severity']) ?? 'medium',
+    safe: safeOutcomes.find((outcome) => outcome === value['safe']) ?? 'keep-both',
+    decides: deciders.find((decider) => decider === value['decides']) ?? 'agent',
     subject: value['subject'] as readonly Value[],
     target: hasTarget ? { key, type, ...(path instanceof Uint8Array && { path: binaryString(path) }) } : undefined,
-    after: dotsIn(value['after']),
+    after: parseDots(value['after']),
   }
 }
 
@@ -132,10 +145,10 @@ export function branchIn(dot: Dot, value: Value | undefined): Branch | undefined
     ...dot,
     time: value['time'],
     agent: value['agent'],
-    reason: textIn(value['reason']),
-    parts: partsIn(value['parts']),
-    beside: partsIn(value['beside']),
-    news: dotsIn(value['news']),
+    reason: asString(value['reason']),
+    parts: parseParts(value['parts']),
+    beside: parseParts(value['beside']),
+    news: parseDots(value['news']),
   }
 }
 
@@ -145,34 +158,34 @@ export function decisionValue({ choice, reason, settles, seen, over, ...rest }: 
     ...rest,
     reason: reason ?? null,
     settles: settles.map(dotValue),
-    // Origins as bytes, each followed by its sequence. Every decision has this list.
-    seen: Array.from(seen, ([origin, seq]) => [bytesOf(origin), seq]).flat(),
+    // Origins are encoded as bytes, each followed by its sequence number, because every decision carries this list.
+    seen: Array.from(seen, ([origin, seq]) => [originToBytes(origin), seq]).flat(),
     over: over.map(dotValue),
   }
 }
 
 export function decisionIn(dot: Dot, value: Value | undefined): CaseDecision | undefined {
-  const choice = isObject(value) ? choiceIn(value) : undefined
+  const choice = isObject(value) ? parseChoice(value) : undefined
   if (!isObject(value) || choice === undefined || typeof value['time'] !== 'number') return undefined
   return {
     ...dot,
     choice,
-    agent: textIn(value['agent']) ?? '',
+    agent: asString(value['agent']) ?? '',
     time: value['time'],
-    reason: textIn(value['reason']),
-    settles: dotsIn(value['settles']),
-    seen: seenIn(value['seen']),
-    over: dotsIn(value['over']),
-    revision: textIn(value['revision']) ?? '',
+    reason: asString(value['reason']),
+    settles: parseDots(value['settles']),
+    seen: parseSeen(value['seen']),
+    over: parseDots(value['over']),
+    revision: asString(value['revision']) ?? '',
   }
 }
 
-function seenIn(value: Value | undefined): ReadonlyVector {
+function parseSeen(value: Value | undefined): ReadonlyVector {
   const seen = new Map<OriginId, number>()
-  const flat = listIn(value)
+  const flat = asList(value)
   for (let at = 0; at + 1 < flat.length; at += 2) {
     const origin = flat[at]
-    const dot = origin instanceof Uint8Array ? dotIn([toHex(origin), flat[at + 1] as Value]) : undefined
+    const dot = origin instanceof Uint8Array ? parseDot([toHex(origin), flat[at + 1] as Value]) : undefined
     if (dot !== undefined) seen.set(dot.origin, dot.seq)
   }
   return seen

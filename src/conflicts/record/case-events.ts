@@ -1,4 +1,4 @@
-/** Finds out what a delta changed in cases, and describes it for watchers and for the audit log. */
+/** Determines what a delta changed in cases, and describes it for watchers and the audit log. */
 import type { Value } from '../../base/value.ts'
 import type { CellWrite } from '../../crdt/delta.ts'
 import type { Space } from '../../replica/space.ts'
@@ -16,28 +16,34 @@ export interface ConflictEvent extends Pick<Case, 'id' | 'rule' | 'severity'> {
   readonly space: string
   readonly keys: readonly string[]
   /**
-   * `opened`: the conflict is new on this node. `grown`: it has another branch. `reopened`: it was settled and is open again. The others
-   * name what somebody did about it.
+   * `opened`: the conflict is new on this node. `grown`: it has gained a branch. `reopened`: it was closed and is open
+   * again. The other values name what an operator, agent or policy did about it.
    */
   readonly change: 'opened' | 'grown' | 'reopened' | 'settled' | QueueCell
-  /** Of a question: why the task asks. */
+  /** For a task escalation: the reason for it. */
   readonly why?: string
-  /** The change was written on this node, and not received. */
+  /** True if the change was written on this node rather than received. */
   readonly local: boolean
   /** For `settled`: the kind of agent that decided. */
   readonly by?: 'policy' | 'person' | 'agent'
-  /** For `settled`, of a question: for how long it was asked. */
+  /** For `settled`, on a task escalation: how long the task waited. */
   readonly waitedMs?: number
-  /** For `opened`: how often the subject was decided before, and how many similar conflicts were settled in the day before this one. */
+  /**
+   * For `opened`: how often the subject was decided before, and how many similar conflicts were resolved in the
+   * preceding day.
+   */
   readonly repeats?: number
   readonly alike?: number
 }
 
-type Changed = 'head' | CellKind | QueueCell
+type ChangedCell = 'head' | CellKind | QueueCell
 
 /** What these writes changed in each case, and in its queue entry. */
-export function changedCells(space: Space, writes: readonly CellWrite[]): ReadonlyMap<string, ReadonlySet<Changed>> {
-  const byCase = new Map<string, Set<Changed>>()
+export function changedCells(
+  space: Space,
+  writes: readonly CellWrite[],
+): ReadonlyMap<string, ReadonlySet<ChangedCell>> {
+  const byCase = new Map<string, Set<ChangedCell>>()
   for (const { key, path, value } of writes) {
     const queueId = queueIdOf(key)
     const id = queueId ?? caseIdOf(key)
@@ -48,16 +54,19 @@ export function changedCells(space: Space, writes: readonly CellWrite[]): Readon
       .entry(key)
       .cells(queueId === undefined ? caseType.id : queueType.id)
       .get(path)
-    let cell: Changed | undefined
+    let cell: ChangedCell | undefined
     if (queueId !== undefined) cell = value && queueCell(path, siblings)
-    // With more siblings, another node has written the same before.
+    // More than one sibling means that another node has already written the same cell.
     else if (siblings.length === 1) cell = path === headPath ? 'head' : dotCellAt(path)?.kind
     if (cell !== undefined) changed.add(cell)
   }
   return byCase
 }
 
-export function changesOf(cells: ReadonlySet<Changed>, { state, decisions }: Case): readonly ConflictEvent['change'][] {
+export function changesOf(
+  cells: ReadonlySet<ChangedCell>,
+  { state, decisions }: Case,
+): readonly ConflictEvent['change'][] {
   const changes: ConflictEvent['change'][] = queueCells.filter((cell) => cells.has(cell))
   if (cells.has('head')) changes.unshift('opened')
   if (cells.has('decision')) changes.push(state === 'settled' ? 'settled' : 'reopened')
@@ -67,15 +76,15 @@ export function changesOf(cells: ReadonlySet<Changed>, { state, decisions }: Cas
   return changes
 }
 
-/** What the audit log records of a change, beside its agent and reason. */
-export function auditDetails(known: Case, change: ConflictEvent['change'], handling: () => Handling): Value {
-  if (change === 'opened' || change === 'grown') return known.branches.map(dotName)
-  const decision = known.decisions.at(-1)
+/** Returns what the audit log records about a change, besides its agent and reason. */
+export function auditDetails(conflict: Case, change: ConflictEvent['change'], handling: () => Handling): Value {
+  if (change === 'opened' || change === 'grown') return conflict.branches.map(dotName)
+  const decision = conflict.decisions.at(-1)
   if (change === 'settled' || change === 'reopened') {
-    // The subject of a question begins with the key of its task.
-    const [key] = known.subject
+    // The subject of a task escalation begins with the task's key.
+    const [key] = conflict.subject
     const task: Readonly<Record<string, string>> =
-      known.kind === question.name && typeof key === 'string' ? { task: idOfTask(key) } : {}
+      conflict.kind === question.name && typeof key === 'string' ? { task: idOfTask(key) } : {}
     return decision ? { ...choiceValue(decision.choice), settles: decision.settles.map(dotName), ...task } : null
   }
   const { owner = null, snoozed, proposals, notices, compensations, missing } = handling()

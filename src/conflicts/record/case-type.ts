@@ -1,4 +1,4 @@
-/** The type of the system entries that hold cases and threads, and the operations that write them. */
+/** The CRDT type of the system entries that hold cases and decision histories, and the operations that write them. */
 import { compareBytes } from '../../base/bytes.ts'
 import { limits } from '../../base/limits.ts'
 import type { Dot } from '../../crdt/dot.ts'
@@ -8,7 +8,7 @@ import { decisionValue, dotPath, encodeBranch, encodeHead, headPath, morePath } 
 import { dotValue } from '../dots.ts'
 import type { Finding } from './finding.ts'
 import { systemTypes } from '../keys.ts'
-import { lastOf, threadIn } from './thread.ts'
+import { latestDecisions, readDecisionHistory } from './thread.ts'
 
 export type DecisionInput = Omit<CaseDecision, 'origin' | 'seq' | 'time' | 'agent'>
 
@@ -38,11 +38,11 @@ export const caseType: CrdtType<null> = {
         change.put(dotPath('decision', change), String(args['id']))
       },
     },
-    /** Adds a decision to the thread of its subject. */
+    /** Adds a decision to the decision history of its subject. */
     note: {
       parameters: ['id'],
       run(cells, change, args) {
-        const over = lastOf(threadIn(cells)).map(dotValue)
+        const over = latestDecisions(readDecisionHistory(cells)).map(dotValue)
         change.put(dotPath('decision', change), { case: String(args['id']), over })
       },
     },
@@ -53,7 +53,7 @@ export const caseType: CrdtType<null> = {
 /** Writes the part of a finding that the case does not have yet. */
 function open(cells: Cells, change: Change, { head, branches, ancestors }: Finding): void {
   if (cells.get(headPath).length === 0) change.putBytes(headPath, encodeHead(head))
-  // Settled branches do not count, so there is always room after a decision.
+  // Resolved branches do not count against the limit, so a decision always frees capacity.
   let count = readCase('', cells)?.unsettled.length ?? 0
   let leftBytes = limits.caseBytes
   for (const branch of branches.values()) {
@@ -81,12 +81,14 @@ function hasAncestor(cells: Cells, ancestor: Ancestor, bytes: Uint8Array): boole
   return cells.get(dotPath('ancestor', ancestor)).some(({ value }) => compareBytes(value, bytes) >= 0)
 }
 
-/** Whether a case has all these ancestors, or no room for them. */
+/** Reports whether a case has all of a finding's ancestors, or is full. */
 export function hasAncestors(cells: Cells, { ancestors }: Finding): boolean {
-  return isFull(cells) || [...ancestors.values()].every((one) => hasAncestor(cells, one, encodeBranch(one)))
+  return (
+    isFull(cells) || [...ancestors.values()].every((ancestor) => hasAncestor(cells, ancestor, encodeBranch(ancestor)))
+  )
 }
 
-/** Whether there is a case that has all these branches, or no room for them. */
+/** Reports whether the case exists and either has all these branches or is full. */
 export function hasBranches(cells: Cells, branches: readonly Dot[]): boolean {
   if (cells.get(headPath).length === 0) return false
   return branches.every((branch) => cells.get(dotPath('branch', branch)).length > 0) || isFull(cells)

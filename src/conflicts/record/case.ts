@@ -1,10 +1,10 @@
 /**
- * A case is a conflict on record. Its state is computed from its cells (`case-cells.ts`) and never written. It is open while it has a branch
- * that no decision knew of, or while two decisions that did not know of each other differ. So only a branch or decision that arrives later
- * opens a settled case again.
+ * A case is a recorded conflict. Its state is derived from its cells (`case-cells.ts`) and never stored. It is open
+ * while it has a branch that no decision had seen, or while two concurrent decisions differ. A closed case therefore
+ * reopens only when a branch or decision arrives later.
  */
 import { digestOf } from '../../base/digest.ts'
-import { inOrder, none } from '../../base/short-lists.ts'
+import { sortShortList, none } from '../../base/short-lists.ts'
 import type { Value } from '../../base/value.ts'
 import { hasDot, type Path } from '../../crdt/merge-cell.ts'
 import { compareDots, covers, type Dot, type ReadonlyVector } from '../../crdt/dot.ts'
@@ -16,7 +16,7 @@ import { dotName, dotValue } from '../dots.ts'
 import { evidenceAgent } from '../keys.ts'
 import type { Finding } from './finding.ts'
 import { byTime, type ConflictRule, type Disputed, type RuleVerdict, type Timed } from '../rules/rule.ts'
-import { lastOf } from './thread.ts'
+import { latestDecisions } from './thread.ts'
 
 /** What the case is about. */
 export interface CaseHead extends Pick<ConflictRule, 'severity' | 'safe' | 'decides'> {
@@ -62,9 +62,9 @@ export interface CaseDecision extends Timed {
   readonly choice: Choice
   readonly agent: string
   readonly reason: string | undefined
-  /** The branches that the decision settles. */
+  /** The branches that the decision resolves. */
   readonly settles: readonly Dot[]
-  /** Up to where the author of the decision had seen the origins that wrote last. */
+  /** The author's version vector, restricted to the most recent writers. */
   readonly seen: ReadonlyVector
   /** Earlier decisions on the case that the author of this one had seen. */
   readonly over: readonly Dot[]
@@ -72,23 +72,26 @@ export interface CaseDecision extends Timed {
   readonly revision: string
 }
 
-interface State<Of extends Dot> {
+interface CaseState<Of extends Dot> {
   readonly state: 'open' | 'settled'
-  /** Branches that the decisions did not know of. */
+  /** Branches that the decisions had not seen. */
   readonly unsettled: readonly Of[]
-  /** Two decisions that did not know of each other differ. */
+  /** True if two concurrent decisions differ. */
   readonly contradictory: boolean
 }
 
-export interface Case extends CaseHead, State<Branch> {
+export interface Case extends CaseHead, CaseState<Branch> {
   readonly id: string
-  /** Identifies the present state of the case: it changes with each branch and each decision, and see `revisionWithEntries`. */
+  /**
+   * Identifies the current state of the case. It changes with each branch and each decision; see also
+   * `revisionWithEntries`.
+   */
   readonly revision: string
-  /** The oldest first, like the ancestors and the decisions. */
+  /** Oldest first, like the ancestors and the decisions. */
   readonly branches: readonly Branch[]
   readonly ancestors: readonly Ancestor[]
   readonly decisions: readonly CaseDecision[]
-  /** There were more branches than are kept. */
+  /** True if there were more branches than are recorded. */
   readonly more: boolean
 }
 
@@ -98,8 +101,8 @@ export function keysOf({ branches }: Pick<Case, 'branches'>): readonly string[] 
 }
 
 /**
- * The id of a case. Every node that finds its branches computes the same id. The space is part of it, because another space may have the same
- * rules, keys and dots.
+ * Computes the id of a case, which is the same on every node that detects its branches. It includes the space, because
+ * another space may have the same rules, keys and dots.
  */
 export function caseId(space: string, rule: string, subject: readonly Value[], after: readonly Dot[]): string {
   return digestOf([space, rule, subject, after.toSorted(compareDots).map(dotValue)])
@@ -110,10 +113,13 @@ export function caseHead(rule: ConflictRule, { subject, target }: RuleVerdict, a
   return { rule: name, kind: kind.name, severity, safe, decides, subject, target, after }
 }
 
-/** The case in an entry, or undefined if there is none. `found` adds what this node has found and not written yet. */
-export function readCase(id: string, cells: Cells, found?: Finding): Case | undefined {
-  const branches = new Map<string, Branch>(found?.branches)
-  const ancestors = new Map<string, Ancestor>(found?.ancestors)
+/**
+ * Reads the case in an entry, or returns undefined if there is none. `pending` adds what this node has detected but not
+ * yet written.
+ */
+export function readCase(id: string, cells: Cells, pending?: Finding): Case | undefined {
+  const branches = new Map<string, Branch>(pending?.branches)
+  const ancestors = new Map<string, Ancestor>(pending?.ancestors)
   const decisions: CaseDecision[] = []
   for (const [path, siblings] of cells.all()) {
     const cell = dotCellAt(path)
@@ -131,7 +137,7 @@ export function readCase(id: string, cells: Cells, found?: Finding): Case | unde
     if (kind === 'branch') branches.set(name, branch)
     else if (branch.parts.length >= (ancestors.get(name)?.parts.length ?? 0)) ancestors.set(name, branch)
   }
-  const head = headIn(valueOfCell(cells.get(headPath))) ?? found?.head
+  const head = headIn(valueOfCell(cells.get(headPath))) ?? pending?.head
   if (head === undefined) return undefined
   const all = [...branches.values()].sort(byTime)
   return {
@@ -146,9 +152,12 @@ export function readCase(id: string, cells: Cells, found?: Finding): Case | unde
   }
 }
 
-/** The decisions that no other one follows. An automatic closing gives way to any decision that is concurrent with it. */
+/**
+ * Returns the decisions that no other decision follows. An automatic closure yields to any decision that is concurrent
+ * with it.
+ */
 export function standingDecisions(decisions: readonly CaseDecision[]): readonly CaseDecision[] {
-  const last = lastOf(decisions)
+  const last = latestDecisions(decisions)
   const deliberate = last.filter(({ agent }) => agent !== evidenceAgent)
   return deliberate.length > 0 ? deliberate : last
 }
@@ -160,24 +169,24 @@ function inEffectOrder(decisions: readonly CaseDecision[]): readonly CaseDecisio
   return decisions.toSorted((a, b) => Number(standing.includes(a)) - Number(standing.includes(b)) || byTime(a, b))
 }
 
-/** Whether carrying out this decision twice changes more than doing it once. */
-function addsUp({ choice: { operations = none } }: CaseDecision): boolean {
+/** Reports whether applying this decision twice has more effect than applying it once. */
+function isNonIdempotent({ choice: { operations = none } }: CaseDecision): boolean {
   return operations.some(({ type }) => type !== undefined && typeNamed(type)?.repeatable !== true)
 }
 
-function stateOf<Of extends Dot>(branches: readonly Of[], decisions: readonly CaseDecision[]): State<Of> {
+function stateOf<Of extends Dot>(branches: readonly Of[], decisions: readonly CaseDecision[]): CaseState<Of> {
   if (decisions.length === 0) return { state: 'open', unsettled: branches, contradictory: false }
-  const last = lastOf(decisions)
+  const last = latestDecisions(decisions)
   const standing = standingDecisions(decisions)
   const differ = new Set(standing.map(({ choice }) => choiceDigest(choice))).size > 1
-  const contradictory = standing.length > 1 && (differ || standing.some(addsUp))
-  const unsettled = unsettledBy(last, branches)
+  const contradictory = standing.length > 1 && (differ || standing.some(isNonIdempotent))
+  const unsettled = unresolvedBranches(last, branches)
   const isOpen = last.length === 0 || unsettled.length > 0 || contradictory
   return { state: isOpen ? 'open' : 'settled', unsettled, contradictory }
 }
 
-/** Reads only what determines the state. Most cases are settled, and are kept for ever. */
-function stateIn(cells: Cells): Pick<Case, 'state' | 'decisions'> {
+/** Reads only the cells that determine the state, because most cases are closed and are kept forever. */
+function readState(cells: Cells): Pick<Case, 'state' | 'decisions'> {
   const branches: Dot[] = []
   const decisions: CaseDecision[] = []
   for (const [path, siblings] of cells.all()) {
@@ -189,48 +198,56 @@ function stateIn(cells: Cells): Pick<Case, 'state' | 'decisions'> {
   return { state: stateOf(branches, decisions).state, decisions }
 }
 
-/** Whether a case is settled and needs no further action. */
-export function isOver(cells: Cells): boolean {
-  const { state, decisions } = stateIn(cells)
+/** Reports whether a case is closed and needs no further action. */
+export function isCaseFinished(cells: Cells): boolean {
+  const { state, decisions } = readState(cells)
   return state === 'settled' && !decisions.some(({ choice }) => choice.kind === 'compensate')
 }
 
-/** The decision that settled a case. Undefined while it is open. */
-export function settledBy(cells: Cells): CaseDecision | undefined {
-  const { state, decisions } = stateIn(cells)
+/** Returns the decision that closed a case, or undefined while it is open. */
+export function closingDecision(cells: Cells): CaseDecision | undefined {
+  const { state, decisions } = readState(cells)
   return state === 'settled' ? inEffectOrder(decisions).at(-1) : undefined
 }
 
-/** Whether there are more branches than are kept. A decision makes room, even if it was made without knowing of this. */
+/**
+ * Reports whether an open case has more branches than are recorded. Any decision frees capacity, even one made without
+ * knowing that the case was full.
+ */
 export function isFull(cells: Cells): boolean {
-  return cells.get(morePath).length > 0 && stateIn(cells).state === 'open'
+  return cells.get(morePath).length > 0 && readState(cells).state === 'open'
 }
 
 /**
- * Whether the author of a decision had seen this delta. Then the decision settles the delta even without naming it. It does not name a
- * delta that had left the author's log before it was compared. A node that has not received the decision may still add that delta to the
- * case.
+ * Reports whether the author of a decision had seen this delta. If so, the decision resolves the delta even without
+ * naming it. A decision does not name a delta that was pruned from the author's log before it was compared, but a node
+ * that has not received the decision may still add that delta to the case.
  */
-export function knew({ origin, seq, settles, seen }: CaseDecision, dot: Dot): boolean {
+export function decisionHadSeen({ origin, seq, settles, seen }: CaseDecision, dot: Dot): boolean {
   return (dot.origin === origin ? dot.seq < seq : covers(seen, dot)) || hasDot(settles, dot)
 }
 
-/** Whether the author of one decision had seen everything that was found. */
-export function isSettledBy(decisions: readonly CaseDecision[], { branches, others }: Finding): boolean {
+/** Reports whether the author of any one decision had seen all branches of a finding. */
+export function isResolvedBy(decisions: readonly CaseDecision[], { branches, others }: Finding): boolean {
   const dots = [...branches.values(), ...others.values()]
-  return decisions.some((decision) => dots.every((dot) => knew(decision, dot)))
+  return decisions.some((decision) => dots.every((dot) => decisionHadSeen(decision, dot)))
 }
 
 /**
- * The branches that the decisions leave open. A decision that knew all branches settles them. Two concurrent decisions that each missed one
- * do not, because nobody has seen the branches together.
+ * Returns the branches that the decisions leave open. A decision that had seen all branches resolves them. Two
+ * concurrent decisions that each missed one do not, because no author has seen the branches together.
  */
-function unsettledBy<Of extends Dot>(decisions: readonly CaseDecision[], branches: readonly Of[]): readonly Of[] {
-  if (decisions.some((decision) => branches.every((branch) => knew(decision, branch)))) return none
-  return branches.filter((branch) => decisions.length === 0 || !decisions.every((decision) => knew(decision, branch)))
+function unresolvedBranches<Of extends Dot>(
+  decisions: readonly CaseDecision[],
+  branches: readonly Of[],
+): readonly Of[] {
+  if (decisions.some((decision) => branches.every((branch) => decisionHadSeen(decision, branch)))) return none
+  return branches.filter(
+    (branch) => decisions.length === 0 || !decisions.every((decision) => decisionHadSeen(decision, branch)),
+  )
 }
 
 function revisionOf(branches: readonly Dot[], decisions: readonly Dot[]): string {
-  const names = (dots: readonly Dot[]): Value => inOrder(dots.map(dotName), (a, b) => (a < b ? -1 : 1))
+  const names = (dots: readonly Dot[]): Value => sortShortList(dots.map(dotName), (a, b) => (a < b ? -1 : 1))
   return digestOf([names(branches), names(decisions)]).slice(0, 16)
 }

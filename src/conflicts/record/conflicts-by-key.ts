@@ -1,7 +1,7 @@
 /** An index of conflicts by the entries that they involve. */
 import { none } from '../../base/short-lists.ts'
 
-/** Nearly always a single one. An array for each would need more memory than the rest of the index. */
+/** Nearly always a single string. An array for each would take more memory than the rest of the index. */
 type OneOrMore = string | readonly string[]
 
 export class ConflictsByKey {
@@ -25,11 +25,11 @@ export class ConflictsByKey {
   }
 
   keysOf(id: string): readonly string[] {
-    return listed(this.#keys.get(id))
+    return toList(this.#keys.get(id))
   }
 
   idsOn(key: string): readonly string[] {
-    return listed(this.#ids.get(key))
+    return toList(this.#ids.get(key))
   }
 
   /** A conflict without keys is removed. */
@@ -51,6 +51,6 @@ function put(map: Map<string, OneOrMore>, name: string, list: readonly string[])
   else map.set(name, list.length === 1 ? only : list)
 }
 
-function listed(list: OneOrMore | undefined): readonly string[] {
+function toList(list: OneOrMore | undefined): readonly string[] {
   return typeof list === 'string' ? [list] : (list ?? none)
 }

@@ -1,10 +1,13 @@
-/** A conflict that this node has found and that is not in a case yet, and its form in a row. */
-import { encodeValue, valueIn } from '../../base/msgpack.ts'
-import { listIn, type Value } from '../../base/value.ts'
+/**
+ * A finding is a conflict that this node has detected but not yet written into a case. This file defines it and its row
+ * encoding.
+ */
+import { encodeValue, tryDecodeValue } from '../../base/msgpack.ts'
+import { asList, type Value } from '../../base/value.ts'
 import type { Dot } from '../../crdt/dot.ts'
 import type { Ancestor, Branch, CaseHead } from './case.ts'
 import { branchIn, encodeBranch, encodeHead, headIn } from './case-cells.ts'
-import { dotIn, dotName, dotValue, dotsIn } from '../dots.ts'
+import { parseDot, dotName, dotValue, parseDots } from '../dots.ts'
 
 /** The keys of the maps are names of dots: see `dotName`. */
 export interface Finding {
@@ -12,7 +15,7 @@ export interface Finding {
   readonly head: CaseHead
   readonly branches: ReadonlyMap<string, Branch>
   readonly ancestors: ReadonlyMap<string, Ancestor>
-  /** Branches of the same conflict that were on record already. */
+  /** Branches of the same conflict that were already recorded. */
   readonly others: ReadonlyMap<string, Dot>
 }
 
@@ -21,7 +24,7 @@ export type UnnamedFinding = Pick<Finding, 'head' | 'branches'>
 
 export function encodeFinding({ id, head, branches, ancestors, others }: Finding): Uint8Array {
   const cellsOf = (all: ReadonlyMap<string, Ancestor>): Value =>
-    Array.from(all.values(), (one) => [dotValue(one), encodeBranch(one)])
+    Array.from(all.values(), (branch) => [dotValue(branch), encodeBranch(branch)])
   return encodeValue([
     id,
     encodeHead(head),
@@ -33,24 +36,24 @@ export function encodeFinding({ id, head, branches, ancestors, others }: Finding
 
 /** Undefined for invalid bytes. */
 export function decodeFinding(bytes: Uint8Array): Finding | undefined {
-  const [id, encodedHead, branches, ancestors, others] = listIn(valueIn(bytes))
-  const head = encodedHead instanceof Uint8Array ? headIn(valueIn(encodedHead)) : undefined
+  const [id, encodedHead, branches, ancestors, others] = asList(tryDecodeValue(bytes))
+  const head = encodedHead instanceof Uint8Array ? headIn(tryDecodeValue(encodedHead)) : undefined
   if (typeof id !== 'string' || head === undefined) return undefined
   return {
     id,
     head,
-    branches: branchesIn(branches),
-    ancestors: branchesIn(ancestors),
-    others: new Map(dotsIn(others).map((dot) => [dotName(dot), dot])),
+    branches: parseBranches(branches),
+    ancestors: parseBranches(ancestors),
+    others: new Map(parseDots(others).map((dot) => [dotName(dot), dot])),
   }
 }
 
-function branchesIn(value: Value | undefined): Map<string, Branch> {
+function parseBranches(value: Value | undefined): Map<string, Branch> {
   const branches = new Map<string, Branch>()
-  for (const one of listIn(value)) {
-    const [at, held] = listIn(one)
-    const dot = dotIn(at)
-    const branch = dot && held instanceof Uint8Array ? branchIn(dot, valueIn(held)) : undefined
+  for (const item of asList(value)) {
+    const [at, encoded] = asList(item)
+    const dot = parseDot(at)
+    const branch = dot && encoded instanceof Uint8Array ? branchIn(dot, tryDecodeValue(encoded)) : undefined
     if (branch !== undefined) branches.set(dotName(branch), branch)
   }
   return branches

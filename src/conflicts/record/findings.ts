@@ -1,7 +1,7 @@
 /**
- * Findings of one space that are in no case yet. Each is in a row of the batch with the delta that caused it, and grows by further rows.
- * Once they are on disk, memory only has the branches: when a partition heals there may be a hundred thousand findings, and other nodes
- * write most of their cases.
+ * The findings of one space that are not yet in a case. Each is stored in a row in the same batch as the delta that
+ * caused it, and later additions get further rows. Once the rows are on disk, only the branch dots stay in memory: a
+ * healing partition may produce a hundred thousand findings, and other nodes write most of their cases.
  */
 import { equalBytes } from '../../base/bytes.ts'
 import { digestOf } from '../../base/digest.ts'
@@ -10,7 +10,7 @@ import type { RowReader } from '../../base/rows.ts'
 import { none } from '../../base/short-lists.ts'
 import type { Dot } from '../../crdt/dot.ts'
 import { hasDot } from '../../crdt/merge-cell.ts'
-import { intact } from '../../replica/damage.ts'
+import { assertIntact } from '../../replica/damage.ts'
 import type { Replica } from '../../replica/replica.ts'
 import { localKey } from '../../replica/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
@@ -24,17 +24,20 @@ interface Row {
   readonly batch: number
 }
 
-interface Pending {
+interface PendingFinding {
   readonly branches: Dot[]
   readonly rows: Row[]
   sizeBytes: number
-  /** The finding has values that a deletion removed. A case that another node wrote may lack them. */
+  /** The finding has values that a deletion removed, which may be missing from a case written by another node. */
   hasDeleted: boolean
 }
 
 const rowName = 'finding/case/'
 const rowPrefix = localKey(rowName)
-/** Version 0.2 stored many findings in a row, and listed in a second row those that were in a case by then. Rows are loaded in this order. */
+/**
+ * Legacy rows. Version 0.2 stored many findings in one row, and listed in a second row those that had since been
+ * written into a case. The rows are loaded in this order.
+ */
 const droppedPrefix = localKey('finding/gone/')
 const sheetPrefix = localKey('finding/sheet/')
 const row = new Writer()
@@ -43,10 +46,10 @@ export class Findings {
   readonly #space: Space
   readonly #replica: Replica
   readonly #rows: RowReader
-  readonly #pending = new Map<string, Pending>()
-  /** Rows that the disk may not have yet, the oldest first. */
+  readonly #pending = new Map<string, PendingFinding>()
+  /** Rows that may not be on disk yet, oldest first. */
   readonly #unstored = new Set<Row>()
-  /** Findings of `below-log.ts`. Their ids depend on decisions, which cannot be read while a snapshot is merged. */
+  /** Snapshot-merge findings (`below-log.ts`). Their ids depend on decisions, which cannot be read during the merge. */
   #unnamed: UnnamedFinding[] = []
   /** While rows of version 0.2 are loaded: dropped positions, by the number of the row. */
   readonly #dropped = new Map<number, readonly number[]>()
@@ -88,30 +91,30 @@ export class Findings {
   read(id: string): Finding | undefined {
     const parts = this.#pending.get(id)?.rows.flatMap(({ bytes }, at) => {
       const row = bytes ?? this.#rows.get(this.#keyOf(id, at))
-      intact(row !== undefined, 'a finding that is in no case has no row')
+      assertIntact(row !== undefined, 'a finding that is in no case has no row')
       const reader = new Reader(row)
       for (let field = 0; field < 2; field++) reader.skip()
       return decodeFinding(reader.bin()) ?? []
     })
-    return parts?.reduce((known, { branches, ancestors, others }) => ({
-      ...known,
-      branches: new Map([...known.branches, ...branches]),
-      ancestors: new Map([...known.ancestors, ...ancestors]),
-      others: new Map([...known.others, ...others]),
+    return parts?.reduce((merged, { branches, ancestors, others }) => ({
+      ...merged,
+      branches: new Map([...merged.branches, ...branches]),
+      ancestors: new Map([...merged.ancestors, ...ancestors]),
+      others: new Map([...merged.others, ...others]),
     }))
   }
 
-  /** Stores a finding, or what was newly found of the same conflict. */
+  /** Stores a finding, or an addition to a pending finding with the same id. */
   add(finding: Finding, hasDeleted: boolean): void {
-    const bytes = this.#rowOf(finding)
+    const bytes = this.#encodeRow(finding)
     const at = this.#pending.get(finding.id)?.rows.length ?? 0
     const added = { bytes, batch: this.#replica.keep(this.#keyOf(finding.id, at), bytes) }
     this.#link(finding, added, bytes.length, hasDeleted)
     this.#unstored.add(added)
-    for (const one of this.#unstored) {
-      if (one.batch > this.#replica.storedBatch) return
-      one.bytes = undefined
-      this.#unstored.delete(one)
+    for (const unstored of this.#unstored) {
+      if (unstored.batch > this.#replica.storedBatch) return
+      unstored.bytes = undefined
+      this.#unstored.delete(unstored)
     }
   }
 
@@ -126,11 +129,11 @@ export class Findings {
     pending.hasDeleted ||= hasDeleted
   }
 
-  addUnnamed(found: readonly UnnamedFinding[]): void {
-    for (const finding of found) {
+  addUnnamed(findings: readonly UnnamedFinding[]): void {
+    for (const finding of findings) {
       this.#unnamed.push(finding)
-      const whole = { id: '', ancestors: new Map(), others: new Map(), ...finding }
-      this.#replica.keep(this.#unnamedKeyOf(finding), this.#rowOf(whole))
+      const complete = { id: '', ancestors: new Map(), others: new Map(), ...finding }
+      this.#replica.keep(this.#unnamedKeyOf(finding), this.#encodeRow(complete))
     }
   }
 
@@ -145,21 +148,21 @@ export class Findings {
     this.#pending.delete(id)
   }
 
-  #dropUnnamed(found: readonly UnnamedFinding[]): void {
-    for (const finding of found) this.#replica.keep(this.#unnamedKeyOf(finding), undefined)
+  #dropUnnamed(findings: readonly UnnamedFinding[]): void {
+    for (const finding of findings) this.#replica.keep(this.#unnamedKeyOf(finding), undefined)
   }
 
-  /** Drops the findings that this applies to. Returns the ids of those that had one. */
-  purge(isConcerned: (finding: UnnamedFinding & Partial<Finding>) => boolean): readonly string[] {
-    const unnamed = this.#unnamed.filter(isConcerned)
+  /** Drops the findings that match the predicate, and returns the ids of those that had one. */
+  purge(matches: (finding: UnnamedFinding & Partial<Finding>) => boolean): readonly string[] {
+    const unnamed = this.#unnamed.filter(matches)
     this.#dropUnnamed(unnamed)
     this.#unnamed = this.#unnamed.filter((finding) => !unnamed.includes(finding))
-    const concerned = [...this.ids()].filter((id) => {
+    const matchingIds = [...this.ids()].filter((id) => {
       const finding = this.read(id)
-      return finding !== undefined && isConcerned(finding)
+      return finding !== undefined && matches(finding)
     })
-    for (const id of concerned) this.drop(id)
-    return concerned
+    for (const id of matchingIds) this.drop(id)
+    return matchingIds
   }
 
   /** Call this when the space was deleted. */
@@ -170,8 +173,8 @@ export class Findings {
 
   /** Loads one row when the node starts. Returns the findings in it that have an id. */
   load(key: Uint8Array, reader: Reader): readonly Finding[] {
-    const isOfEarlier = [droppedPrefix, sheetPrefix].some((prefix) => startsWith(key, prefix))
-    if (isOfEarlier) return this.#loadEarlier(key, reader)
+    const isLegacy = [droppedPrefix, sheetPrefix].some((prefix) => startsWith(key, prefix))
+    if (isLegacy) return this.#loadLegacy(key, reader)
     const bytes = reader.bin()
     const finding = decodeFinding(bytes)
     if (finding === undefined) return none
@@ -184,7 +187,7 @@ export class Findings {
     return isKnown ? none : [finding]
   }
 
-  #loadEarlier(key: Uint8Array, reader: Reader): readonly Finding[] {
+  #loadLegacy(key: Uint8Array, reader: Reader): readonly Finding[] {
     const number = reader.uint()
     this.#replica.keep(key.slice(), undefined)
     if (startsWith(key, droppedPrefix)) {
@@ -192,17 +195,17 @@ export class Findings {
       this.#dropped.set(number, positions)
       return none
     }
-    const found: Finding[] = []
+    const findings: Finding[] = []
     for (let position = 0; !reader.done; position++) {
       const finding = decodeFinding(reader.bin())
       if (finding === undefined || this.#dropped.get(number)?.includes(position) === true) continue
-      if (!this.has(finding.id)) found.push(finding)
+      if (!this.has(finding.id)) findings.push(finding)
       this.add(finding, finding.head.kind === deletion.name)
     }
-    return found
+    return findings
   }
 
-  #rowOf(finding: Finding): Uint8Array {
+  #encodeRow(finding: Finding): Uint8Array {
     row.begin()
     row.string(this.#space.name)
     row.number(this.#space.generation)
@@ -210,7 +213,10 @@ export class Findings {
     return row.finish()
   }
 
-  /** The rows of a finding are loaded in the order of their numbers, so all numbers have equally many digits. */
+  /**
+   * Returns the key of a finding's row. Row numbers are offset by 1000 to give them equal width, so that they load in
+   * order.
+   */
   #keyOf(id: string, at: number): Uint8Array {
     return localKey(`${rowName}${this.#space.number}/${id}/${1000 + at}`)
   }

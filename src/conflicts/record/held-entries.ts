@@ -1,7 +1,7 @@
 /**
- * Entries that are held: an open conflict whose safe outcome is `hold` involves them. Local programs cannot write to them until it is
- * settled, while writes from other nodes are applied as usual. This index is derived from the cases, and stored in local rows. Before a
- * write is refused, the case itself is read.
+ * An index of held entries: those involved in an open conflict whose safe outcome is `hold`. Local writes to them are
+ * rejected until the conflict is resolved, while remote writes are applied as usual. The index is derived from the
+ * cases and stored in local rows. The case itself is read before a write is rejected.
  */
 import { Writer, type Reader } from '../../base/msgpack.ts'
 import { none } from '../../base/short-lists.ts'
@@ -28,20 +28,20 @@ export class HeldEntries extends ConflictsByKey {
     this.#read = read
   }
 
-  /** The open case that holds an entry, other than those that are exempt. */
-  holderOf(key: string, isExempt: (known: Case) => boolean = () => false): string | undefined {
+  /** Returns the id of an open case that holds an entry, ignoring exempt cases. */
+  holderOf(key: string, isExempt: (conflict: Case) => boolean = () => false): string | undefined {
     return this.idsOn(key).find((id) => {
-      const known = this.#read(id)
-      return this.update(id, known).includes(key) && !isExempt(known as Case)
+      const conflict = this.#read(id)
+      return this.update(id, conflict).includes(key) && !isExempt(conflict as Case)
     })
   }
 
   /** Derives from a case which entries it holds, and returns them. */
-  update(id: string, known: Case | undefined = this.#read(id)): readonly string[] {
-    const keys = heldBy(known)
+  update(id: string, conflict: Case | undefined = this.#read(id)): readonly string[] {
+    const keys = heldBy(conflict)
     const isChanged = keys.join('\u0000') !== this.keysOf(id).join('\u0000')
     if (isChanged) this.set(id, keys)
-    if (this.#stale.delete(id) || isChanged) this.#keep(id, keys.length === 0 ? undefined : keys)
+    if (this.#stale.delete(id) || isChanged) this.#persist(id, keys.length === 0 ? undefined : keys)
     return keys
   }
 
@@ -50,7 +50,7 @@ export class HeldEntries extends ConflictsByKey {
    * after a restart.
    */
   changed(id: string): void {
-    this.#keep(id, none)
+    this.#persist(id, none)
     this.#stale.add(id)
   }
 
@@ -68,10 +68,10 @@ export class HeldEntries extends ConflictsByKey {
   }
 
   clear(): void {
-    for (const id of this.ids()) this.#keep(id, undefined)
+    for (const id of this.ids()) this.#persist(id, undefined)
   }
 
-  #keep(id: string, keys: readonly string[] | undefined): void {
+  #persist(id: string, keys: readonly string[] | undefined): void {
     const { name, generation, number } = this.#space
     const row = new Writer(256)
     row.string(name)
@@ -84,9 +84,9 @@ export class HeldEntries extends ConflictsByKey {
 }
 
 /** While a case is open, it holds every entry that is involved. */
-function heldBy(known: Case | undefined): readonly string[] {
-  if (known?.safe !== 'hold' || known.state === 'settled') return none
-  const keys = keysOf(known)
-  if (known.target === undefined || keys.includes(known.target.key)) return keys
-  return [...keys, known.target.key].sort()
+function heldBy(conflict: Case | undefined): readonly string[] {
+  if (conflict?.safe !== 'hold' || conflict.state === 'settled') return none
+  const keys = keysOf(conflict)
+  if (conflict.target === undefined || keys.includes(conflict.target.key)) return keys
+  return [...keys, conflict.target.key].sort()
 }

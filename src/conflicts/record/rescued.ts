@@ -1,20 +1,22 @@
 /**
- * Writes that were concurrent with the deletion of their space. They wait in a system entry of the next generation, beside one case,
- * until a decision restores or discards them. The entry has two cells for each value:
+ * Rescues writes that were concurrent with the deletion of their space. They are kept in a system entry of the next
+ * generation, alongside one case, until a decision restores or discards them. The entry has two cells for each value:
  *
- *   [cell, dot, 'about']  the key, cell name, writer, time and expiry. It stays after a decision, so the value is not rescued twice
- *   [cell, dot, 'value']  the value, which a decision removes
+ * - `[cell, dot, 'about']`: the key, cell name, writer, time and expiry. It outlives the decision, so that the value is
+ *   not rescued twice.
+ * - `[cell, dot, 'value']`: the value, which a decision removes.
  *
- * `cell` is a digest of key and cell name, and `dot` that of the write in the deleted space. Both are the same on every node. The branches
- * of the case are the deltas that rescued values, because the dots of a deleted generation are used again in the next one.
+ * `cell` is a digest of the key and cell name, and `dot` is that of the write in the deleted space. Both are the same
+ * on every node. The branches of the case are the deltas that rescued the values, because the next generation reuses
+ * the dots of the deleted one.
  */
 import { binaryString, equalBytes, fromBinaryString, utf8Length } from '../../base/bytes.ts'
 import { digestOf } from '../../base/digest.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import { encodeValue, valueIn } from '../../base/msgpack.ts'
+import { encodeValue, tryDecodeValue } from '../../base/msgpack.ts'
 import { none } from '../../base/short-lists.ts'
-import { listIn } from '../../base/value.ts'
+import { asList } from '../../base/value.ts'
 import { cellKey, type ChangeSet, type Entry } from '../../crdt/change.ts'
 import { covers, type ReadonlyVector } from '../../crdt/dot.ts'
 import { noSiblings, pathOf, type Path, type Sibling, type Siblings } from '../../crdt/merge-cell.ts'
@@ -27,7 +29,7 @@ import type { StoredEntry } from '../../replica/entry.ts'
 import type { Replica, WriteOptions } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import { isSystemKey } from '../../replica/system-keys.ts'
-import { dotIn, dotName, dotValue } from '../dots.ts'
+import { parseDot, dotName, dotValue } from '../dots.ts'
 import { caseKey, rescuedPrefix, systemTypes } from '../keys.ts'
 import { byTime, type RuleKind } from '../rules/rule.ts'
 import { caseId, type BranchPart, type CaseHead } from './case.ts'
@@ -49,7 +51,7 @@ const maxValuesPerDelta = 1_000
 const maxBytesPerDelta = 300_000
 /** Upper bound for the bytes that a value takes besides its key, cell name and content. */
 const overheadBytes = 400
-/** Bytes of values that one branch shows. The rescued values are complete in any case. Untuned. */
+/** Maximum bytes of values that one branch displays. The rescued values themselves are always complete. Untuned. */
 const maxShownBytes = 32_768
 /** Bytes of keys and paths in one branch. Together with the values they stay below `limits.valueBytes`. */
 const maxNamedBytes = 131_072
@@ -78,18 +80,18 @@ export function isDeletedSpace({ kind }: Pick<CaseHead, 'kind'>): boolean {
 
 export function checkRescueChoice({ kind }: Choice): void {
   if (kind === 'keep-both' || kind === 'dismiss') return
-  const what = `resolve: kind must be keep-both, which restores the writes, or dismiss, which discards them, not ${kind}`
-  throw new SkeinError('invalid_argument', what)
+  const message = `resolve: kind must be keep-both, which restores the writes, or dismiss, which discards them, not ${kind}`
+  throw new SkeinError('invalid_argument', message)
 }
 
 /**
- * The values of an entry that the deleter had not seen, and all of a document that has such an edit. Claims are leases on the deleted space,
- * and end with it.
+ * Yields the values of an entry that the deleting node had not seen, and the whole of any document with such an edit.
+ * Claims are excluded: they are leases on the deleted space and end with it.
  */
 export function* unseenValues(entry: StoredEntry, seen: ReadonlyVector): Generator<RescuedValue, void, void> {
   const { key } = entry
   if (key.startsWith(rescuedPrefix)) {
-    for (const value of waitingIn(entry)) if (!value.copies.some((copy) => covers(seen, copy))) yield value
+    for (const value of undecidedValues(entry)) if (!value.copies.some((copy) => covers(seen, copy))) yield value
   }
   if (isSystemKey(key)) return
   const siblings = [...entry.siblings()]
@@ -116,7 +118,7 @@ export function takeBatch<Item extends RescuedValue>(values: Iterator<Item>): It
   return batch
 }
 
-/** Stores a batch of values of `deleted` in the present generation of its name, and adds them to the case. */
+/** Stores a batch of values from `deleted` in the current generation of that space name, and adds them to the case. */
 export function rescue(replica: Replica, deleted: Space, values: readonly RescuedValue[], nowMs: number): void {
   const { name: kind, severity, safe, decides } = deletedSpace
   const subject = [deleted.name, deleted.generation]
@@ -164,20 +166,20 @@ function partsOf(values: readonly RescuedValue[]): BranchPart[] {
     if (namedBytes > maxNamedBytes) break
     const isShown = value.length <= limits.caseValueBytes && shownBytes + value.length <= maxShownBytes
     if (isShown) shownBytes += value.length
-    const shown = isShown ? { value, cutBytes: 0 } : { value: undefined, cutBytes: value.length }
-    parts.push({ key, type: name.charCodeAt(0), path: name.slice(1), act: 'put', over: none, ...shown })
+    const content = isShown ? { value, cutBytes: 0 } : { value: undefined, cutBytes: value.length }
+    parts.push({ key, type: name.charCodeAt(0), path: name.slice(1), act: 'put', over: none, ...content })
   }
   return parts
 }
 
 /** The values that no decision has covered yet, from the path `from` on. Skips cells that no correct node writes. */
-function* waitingIn(entry: Entry, from: Path = ''): Generator<WaitingValue, void, void> {
+function* undecidedValues(entry: Entry, from: Path = ''): Generator<WaitingValue, void, void> {
   const cells = entry.cells(systemTypes.rescued)
   for (const [path, copies] of cells.all(from)) {
     if (!path.endsWith(valueEnd)) continue
     const [about] = cells.get(path.slice(0, -valueEnd.length) + aboutEnd)
-    const [key, name, at, time, agent, expires] = listIn(about && valueIn(about.value))
-    const dot = dotIn(at)
+    const [key, name, at, time, agent, expires] = asList(about && tryDecodeValue(about.value))
+    const dot = parseDot(at)
     const value = copies[0]?.value
     if (dot === undefined || value === undefined || typeof time !== 'number' || typeof agent !== 'string') continue
     if (typeof key !== 'string' || key === '' || isSystemKey(key) || utf8Length(key) > limits.keyBytes) continue
@@ -188,26 +190,32 @@ function* waitingIn(entry: Entry, from: Path = ''): Generator<WaitingValue, void
 }
 
 /** Whether the entry `rescued` has values that no decision has covered yet. */
-export function hasWaiting(rescued: Entry): boolean {
-  return waitingIn(rescued).next().done !== true
+export function hasUndecidedValues(rescued: Entry): boolean {
+  return undecidedValues(rescued).next().done !== true
 }
 
 /** Whether the entry `rescued` has or had a value of this key. The case may name only some of the keys. */
 export function hasRescued(rescued: Entry, key: string): boolean {
   for (const [path, [about]] of rescued.cells(systemTypes.rescued).all()) {
-    if (path.endsWith(aboutEnd) && listIn(about && valueIn(about.value))[0] === key) return true
+    if (path.endsWith(aboutEnd) && asList(about && tryDecodeValue(about.value))[0] === key) return true
   }
   return false
 }
 
 /**
- * Restores or discards the values of a case. Each delta also removes the values that it has dealt with. So after `busy`, which bounds the
- * work of one call, or after a crash, the same decision continues with the rest.
+ * Restores or discards the rescued values of a case. Each delta also removes the values that it has processed, so after
+ * a crash, or after `busy` (which bounds the work of one call), repeating the decision continues with the rest.
  */
-export function settleRescued(replica: Replica, space: Space, id: string, choice: Choice, options: WriteOptions): void {
+export function resolveRescued(
+  replica: Replica,
+  space: Space,
+  id: string,
+  choice: Choice,
+  options: WriteOptions,
+): void {
   const key = rescuedPrefix + id
   for (let from = ''; ;) {
-    const batch = takeBatch(waitingIn(space.entry(key), from))
+    const batch = takeBatch(undecidedValues(space.entry(key), from))
     if (batch.length === 0) return
     from = (batch.at(-1) as WaitingValue).path
     replica.transact(space, options, (change) => {
@@ -219,7 +227,10 @@ export function settleRescued(replica: Replica, space: Space, id: string, choice
   }
 }
 
-/** Never replaces a value: if the cell is taken, or the key has another type or document, the value goes to the first free `KEY~rescued-N`. */
+/**
+ * Restores values without ever replacing one. If the cell is occupied, or the key has another type or document, the
+ * value goes to the first free `KEY~rescued-N`.
+ */
 function restore(change: ChangeSet, space: Space, rescued: Entry, values: readonly RescuedValue[]): void {
   const restored = new Map<string, Uint8Array>()
   const writers = new Set<string>()
@@ -229,7 +240,7 @@ function restore(change: ChangeSet, space: Space, rescued: Entry, values: readon
     if (writers.has(writer)) continue
     writers.add(writer)
     const type = name.charCodeAt(0)
-    // Some accounts of a budget, without the grants and transfers between them, could be spent twice.
+    // Restoring some accounts of a budget without the grants and transfers between them would allow double spending.
     if (type === budget.id) continue
     for (let attempt = 0; ; attempt++) {
       const entry = space.entry(attempt === 0 ? key : spareKey(key, attempt))
@@ -251,8 +262,8 @@ function hasOtherDocument(entry: Entry, type: number, rescued: Entry, key: strin
   if (first === undefined) return false
   // Each 0 takes one byte.
   const prefix = pathOf([cellDigest(key, cellKey(type, first[0])), 0, 0]).slice(0, -2)
-  const [found] = rescued.cells(systemTypes.rescued).all(prefix)
-  return found?.[0].startsWith(prefix) !== true
+  const [match] = rescued.cells(systemTypes.rescued).all(prefix)
+  return match?.[0].startsWith(prefix) !== true
 }
 
 function spareKey(key: string, attempt: number): string {

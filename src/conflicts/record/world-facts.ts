@@ -1,20 +1,20 @@
 /**
- * The facts in a delta about things outside, for the audit log: what is wanted of them, how they differed, which effects and repairs were made, and
- * what was decided about tasks. Any member may write these records, so everything is read as input from outside.
+ * Extracts audit facts about external resources from a delta: changes of desired state, detected drift, effects and
+ * repairs, and decisions on tasks. Any member may write these records, so everything is parsed as untrusted input.
  */
 import { digestOf } from '../../base/digest.ts'
 import { limits } from '../../base/limits.ts'
-import { encodeValue, valueIn } from '../../base/msgpack.ts'
+import { encodeValue, tryDecodeValue } from '../../base/msgpack.ts'
 import type { Value } from '../../base/value.ts'
 import type { Delta } from '../../crdt/delta.ts'
 import { pathOf, type Path } from '../../crdt/merge-cell.ts'
 import type { Cells } from '../../crdt/type.ts'
 import { valueOfPath } from '../../crdt/types/reading.ts'
 import { record } from '../../crdt/types/record.ts'
-import { detectedIn, fieldsIn, seenPrefix, wantIn, wantPrefix } from '../../tasks/drift/known.ts'
-import { repairIn, repairSuffix } from '../../tasks/drift/repair.ts'
-import { doubtsIn } from '../../tasks/phase.ts'
-import { idOfTask, taskIn, taskName, taskPrefix, type Task } from '../../tasks/task.ts'
+import { parseDetected, fieldsIn, seenPrefix, wantIn, wantPrefix } from '../../tasks/drift/known.ts'
+import { parseRepair, repairSuffix } from '../../tasks/drift/repair.ts'
+import { inDoubtAttempts } from '../../tasks/phase.ts'
+import { idOfTask, parseTask, taskName, taskPrefix, type Task } from '../../tasks/task.ts'
 import { casePrefix } from '../keys.ts'
 import type { AuditFact } from './audit.ts'
 
@@ -28,30 +28,30 @@ const [decisionPath, detectedPath, optionsPath, endPath, lostPath] = [
   pathOf('lost'),
 ]
 
-/** `cells`: those of a record as it is after the delta. */
-export function worldFacts(delta: Delta, cells: (key: string) => Cells): readonly Fact[] {
+/** Returns the audit facts in a delta. `cells` returns a record's cells as they are after the delta. */
+export function resourceAuditFacts(delta: Delta, cells: (key: string) => Cells): readonly Fact[] {
   const { agent, reason, writes, clears } = delta
   const facts: Fact[] = []
   const add = (what: string, id: string, details: Value, by: Partial<Pick<Fact, 'agent' | 'reason'>> = {}): void => {
     facts.push({ what, id, agent, reason, ...by, details: bounded(details) })
   }
   for (const { key } of clears) if (key.startsWith(wantPrefix)) add('unwanted', key.slice(wantPrefix.length), null)
-  let wanted = ''
+  let lastDesiredKey = ''
   for (const { key, type, path, value } of writes) {
     if (type !== record.id || value === undefined) continue
-    if (key.startsWith(wantPrefix) && key !== wanted) {
-      wanted = key
+    if (key.startsWith(wantPrefix) && key !== lastDesiredKey) {
+      lastDesiredKey = key
       add('wanted', key.slice(wantPrefix.length), { ...wantIn(record.read(cells(key)).value) })
     } else if (path === detectedPath && key.startsWith(seenPrefix)) {
-      const detected = detectedIn({ detected: valueIn(value) })
+      const detected = parseDetected({ detected: tryDecodeValue(value) })
       if (detected !== undefined) add('drifted', key.slice(seenPrefix.length), detected as unknown as Value)
     } else if (key.startsWith(taskPrefix)) {
       const isEnding = path.endsWith(endPath) || path.endsWith(lostPath)
       // Most tasks have no options, and so no effect. Their records are not read.
       const isEnd = isEnding && cells(key).get(optionsPath).length > 0
-      // The decision of a question is on record with its conflict.
-      const isDecision = path === decisionPath && !writes.some((one) => one.key.startsWith(casePrefix))
-      const task = isEnd || isDecision ? taskIn(record.read(cells(key))) : undefined
+      // The decision on an escalation is audited with its conflict.
+      const isDecision = path === decisionPath && !writes.some((write) => write.key.startsWith(casePrefix))
+      const task = isEnd || isDecision ? parseTask(record.read(cells(key))) : undefined
       if (task?.decision !== undefined && isDecision) {
         const { answer, by, reason: why, receipt = null } = task.decision
         add('decided', idOfTask(key), { answer, receipt }, { agent: by, reason: why })
@@ -68,8 +68,8 @@ function addEffect(
   path: Path,
   add: (what: string, id: string, details: Value, by: Pick<Fact, 'agent' | 'reason'>) => void,
 ): void {
-  const place = valueOfPath(path)
-  const attempt = task.attempts.find(({ id }) => Array.isArray(place) && place[1] === id)
+  const segments = valueOfPath(path)
+  const attempt = task.attempts.find(({ id }) => Array.isArray(segments) && segments[1] === id)
   const end = attempt?.end ?? (attempt?.isLost === true ? { kind: 'lost' as const } : undefined)
   if (attempt === undefined || end === undefined || end.kind === 'later') return
   const [input = null] = task.inputs
@@ -77,15 +77,15 @@ function addEffect(
   const shared = {
     attempt: attempt.id,
     ...(decision !== undefined && { decided: { answer: decision.answer, by: decision.by } }),
-    // Attempts whose effects may have happened, and about which nobody knows more.
-    doubts: doubtsIn(task).map(({ id }) => id),
+    // In-doubt attempts, whose effects may or may not have happened.
+    doubts: inDoubtAttempts(task).map(({ id }) => id),
   }
   const name = taskName(key)
-  const repair = name.endsWith(repairSuffix) ? repairIn(input) : undefined
+  const repair = name.endsWith(repairSuffix) ? parseRepair(input) : undefined
   if (repair === undefined || end.kind !== 'done') {
     const error = 'error' in end ? end.error : undefined
     const receipt = end.kind === 'done' ? end.receipt : undefined
-    // The input may hold what has to be forgotten later. Its digest shows that it was this one.
+    // The input may contain data that must be erased later, so only its digest is recorded.
     const details = { ...shared, end: end.kind, ...(receipt !== undefined && { receipt }), input: digestOf(input) }
     return add('effect', idOfTask(key), details, { agent: attempt.by, reason: error })
   }
@@ -96,7 +96,7 @@ function addEffect(
   add('repaired', `${name.slice(0, -repairSuffix.length)}/${repair.id}`, details, { agent: attempt.by, reason: why })
 }
 
-/** A value that is too long is named by its digest. */
+/** Replaces an oversized value with its size and digest. */
 function bounded(details: Value): Value {
   const { length } = encodeValue(details)
   return length > limits.auditDetailBytes ? { cutBytes: length, digest: digestOf(details) } : details

@@ -1,9 +1,10 @@
 /**
- * A sum is out of its bounds: that of each entry, of the entries in `keys`, or of all entries under the prefix. The index
- * keeps the sum over several entries. For single entries it lists only those that are out of bounds.
+ * The `bound` rule: a sum must stay within its bounds. The sum is that of each entry, of the entries in `keys`, or of
+ * all entries under the prefix. The index maintains sums over several entries; for single entries it lists only those
+ * that are out of bounds.
  */
 import { limits } from '../../base/limits.ts'
-import { number, truth } from '../../base/schema.ts'
+import { number, boolean } from '../../base/schema.ts'
 import { none } from '../../base/short-lists.ts'
 import { isObject, type Value } from '../../base/value.ts'
 import { CellMap } from '../../crdt/cell-map.ts'
@@ -16,8 +17,8 @@ import { fixedPoint, fromFixedPoint, sumOfTerms } from '../../replica/secondary-
 import type { Branch } from '../record/case.ts'
 import { isField, type LiveCell } from './edits.ts'
 import { isUserKey, type IndexedState, type Invariant, type Subject } from './invariant.ts'
-import { kindOfInvariant, type ConflictRule, type RuleKind } from './rule.ts'
-import { invalidSetting, someText, someTexts } from './settings.ts'
+import { defineInvariant, type ConflictRule, type RuleKind } from './rule.ts'
+import { invalidSetting, nonEmptyString, nonEmptyStringList } from './settings.ts'
 
 interface Settings {
   readonly keys?: readonly string[]
@@ -27,16 +28,16 @@ interface Settings {
   readonly max?: number
 }
 
-export const bound: RuleKind = kindOfInvariant({
+export const bound: RuleKind = defineInvariant({
   name: 'bound',
   says: 'a sum is out of its bounds',
   severity: 'high',
   safe: 'hold',
   advice: 'Take one of the changes back, or raise the bound; each was within it alone.',
   settings: {
-    'keys?': someTexts,
-    'together?': truth,
-    'field?': someText,
+    'keys?': nonEmptyStringList,
+    'together?': boolean,
+    'field?': nonEmptyString,
     'min?': number,
     'max?': number,
   },
@@ -67,7 +68,7 @@ function boundInvariant({ prefix, settings }: ConflictRule): Invariant {
   }
   const sumOf = (subject: Subject, state: IndexedState): bigint | undefined => {
     if (together) return state.sum(null)
-    const amounts = keysOf(subject, state).flatMap((key) => amountIn(state.entry(key), field) ?? none)
+    const amounts = keysOf(subject, state).flatMap((key) => readAmount(state.entry(key), field) ?? none)
     return amounts.length === 0 && !isShared ? undefined : amounts.reduce((sum, next) => sum + fixedPoint(next), 0n)
   }
   const cellsOf = (entry: Entry): readonly LiveCell[] =>
@@ -81,7 +82,7 @@ function boundInvariant({ prefix, settings }: ConflictRule): Invariant {
     ...(together && { sumSubject: [prefix] }),
     partOf: (cell) => (isCounted(cell.charCodeAt(0), cell.slice(1)) ? '' : undefined),
     terms: (entry) => {
-      const amount = isWatched(entry.key) ? amountIn(entry, field) : undefined
+      const amount = isWatched(entry.key) ? readAmount(entry, field) : undefined
       if (amount === undefined) return none
       if (isShared) return [{ value: null, amount }]
       return excessOf(fixedPoint(amount)) > 0n ? [{ value: entry.key }] : none
@@ -90,20 +91,20 @@ function boundInvariant({ prefix, settings }: ConflictRule): Invariant {
       if (!isShared) return [[key]]
       const sum = index.sum(null)
       const sums = sum === undefined ? none : [sum, sum - sumOfTerms(after) + sumOfTerms(before)]
-      return sum === undefined || sums.some((each) => excessOf(each) > 0n) ? [keys ?? [prefix]] : none
+      return sum === undefined || sums.some((total) => excessOf(total) > 0n) ? [keys ?? [prefix]] : none
     },
     removalScope: (key) => (!isWatched(key) ? undefined : isShared ? '' : key),
     violation: (subject, state) => {
       const sum = sumOf(subject, state)
       if (sum === undefined || excessOf(sum) === 0n) return undefined
       const involved = keysOf(subject, state)
-      const what = together ? `the sum under "${prefix}"` : involved.join(' + ')
+      const subjectText = together ? `the sum under "${prefix}"` : involved.join(' + ')
       const limit = min !== undefined && sum < fixedPoint(min) ? `at least ${min}` : `at most ${max}`
       return {
         degree: excessOf(sum),
         keys: involved,
         ...(together && { prefix }),
-        message: `${what} must be ${limit}, but would be ${fromFixedPoint(sum)}`,
+        message: `${subjectText} must be ${limit}, but would be ${fromFixedPoint(sum)}`,
         witnesses: () => involved.flatMap((key) => cellsOf(state.entry(key))),
         removalScope: isShared ? '' : (involved[0] ?? ''),
       }
@@ -114,7 +115,7 @@ function boundInvariant({ prefix, settings }: ConflictRule): Invariant {
       for (const [key, cells] of Map.groupBy(later, (cell) => cell.key)) {
         const entry = state.entry(key)
         const earlier = entryBefore(key, cellsOf(entry), cells, decided)
-        decidedSum += fixedPoint(amountIn(earlier, field) ?? 0) - fixedPoint(amountIn(entry, field) ?? 0)
+        decidedSum += fixedPoint(readAmount(earlier, field) ?? 0) - fixedPoint(readAmount(entry, field) ?? 0)
       }
       return excessOf(sum) <= excessOf(decidedSum)
     },
@@ -147,11 +148,11 @@ function entryBefore(
 }
 
 /** What an entry adds to the sum. Undefined if it has no such number. */
-function amountIn(entry: Entry, field: string | undefined): number | undefined {
+function readAmount(entry: Entry, field: string | undefined): number | undefined {
   const types = entry.types()
   if (field === undefined && types.includes(counter.id)) return counter.read(entry.cells(counter.id)).value
   const type = field !== undefined && types.includes(record.id) ? record : register
-  const held = type.read(entry.cells(type.id)).value as Value | undefined
-  const value = field === undefined ? held : isObject(held) ? held[field] : undefined
+  const stored = type.read(entry.cells(type.id)).value as Value | undefined
+  const value = field === undefined ? stored : isObject(stored) ? stored[field] : undefined
   return typeof value === 'number' && Number.isFinite(value) ? value : undefined
 }

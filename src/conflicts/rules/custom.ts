@@ -1,9 +1,9 @@
 /**
- * A function of the space's owner decides whether two changes can both stand. Rules refer to it by name and version. Nodes that do not
- * have it list the rule as not evaluated. The function receives data only: the current entries that the rule names, and the two
- * changes, the older one first.
+ * The `custom` rule: a function supplied by the space's owner decides whether two changes conflict. Rules refer to it
+ * by name and version, and nodes that do not have it list the rule as not evaluated. The function receives only data:
+ * the current values of the entries that the rule names, and the two changes, older first.
  */
-import { encodeValue, valueIn } from '../../base/msgpack.ts'
+import { encodeValue, tryDecodeValue } from '../../base/msgpack.ts'
 import { limits } from '../../base/limits.ts'
 import type { Value } from '../../base/value.ts'
 import { timeToMs } from '../../crdt/clock.ts'
@@ -11,10 +11,10 @@ import { rootPath } from '../../crdt/merge-cell.ts'
 import { valueOfPath } from '../../crdt/types/reading.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import { touchesOfEntries, type Edits } from './edits.ts'
-import { byTime, kindOfRule } from './rule.ts'
-import type { ConflictRule, Rival, RuleKind, RuleVerdict, Touch, Values } from './rule.ts'
-import { whole } from '../../base/schema.ts'
-import { someText, someTexts } from './settings.ts'
+import { byTime, defineRule } from './rule.ts'
+import type { ConflictRule, ConcurrentWrite, RuleKind, RuleVerdict, Touch, Values } from './rule.ts'
+import { integer } from '../../base/schema.ts'
+import { nonEmptyString, nonEmptyStringList } from './settings.ts'
 
 /** What one writer did to the entries that the rule names. */
 export interface MeetingChange {
@@ -31,7 +31,7 @@ export interface MeetingChange {
   readonly deleted: readonly string[]
 }
 
-/** The argument of a function. */
+/** The argument of a custom rule function: two concurrent changes that may conflict. */
 export interface Meeting {
   /** The value of each entry by its key, as a plain read shows it, or null if there is none. */
   readonly entries: { readonly [key: string]: Value }
@@ -41,11 +41,11 @@ export interface Meeting {
 /** The custom functions that are registered on a node. */
 export interface CustomFunctions {
   has(name: string, version: number): boolean
-  /** Returns an answer for each meeting. Throws if the function gives none. */
+  /** Returns one result per candidate. Throws if the function does not produce one. */
   run(name: string, version: number, meetings: readonly Meeting[]): readonly boolean[]
 }
 
-export const custom: RuleKind = kindOfRule({
+export const custom: RuleKind = defineRule({
   name: 'custom',
   says: "a function of the owner's own found two changes that cannot both stand",
   severity: 'medium',
@@ -53,9 +53,9 @@ export const custom: RuleKind = kindOfRule({
   looksAtValues: true,
   lastsWhile: 'sides-live',
   settings: {
-    function: someText,
-    functionVersion: { ...whole, minimum: 1 },
-    'keys?': someTexts,
+    function: nonEmptyString,
+    functionVersion: { ...integer, minimum: 1 },
+    'keys?': nonEmptyStringList,
   },
   touches: (edits, rule) => {
     const bucketOf = (key: string): string => (rule.settings['keys'] === undefined ? key : '')
@@ -72,22 +72,22 @@ export const custom: RuleKind = kindOfRule({
   judgeAll,
 })
 
-/** After a partition, hundreds of writes may be concurrent with one. All of them are judged in one call. */
+/** Evaluates all candidates in one call. After a partition, hundreds of writes may be concurrent with a single one. */
 function judgeAll(
-  others: readonly Rival[],
-  own: Rival,
+  others: readonly ConcurrentWrite[],
+  own: ConcurrentWrite,
   rule: ConflictRule,
   values: Values,
 ): readonly (RuleVerdict | undefined)[] {
   const keys = (rule.settings['keys'] as readonly string[] | undefined) ?? [own.touch.key]
-  const answers = values.custom?.(rule, () => {
-    const entries = entriesIn(keys, values)
-    return others.map((other) => meetingOf(other, own, entries))
+  const results = values.custom?.(rule, () => {
+    const entries = readEntries(keys, values)
+    return others.map((other) => buildCandidate(other, own, entries))
   })
-  return others.map((_, at) => (answers?.[at] === true ? { subject: keys } : undefined))
+  return others.map((_, at) => (results?.[at] === true ? { subject: keys } : undefined))
 }
 
-export function functionOf({ settings }: ConflictRule): readonly [name: string, version: number] {
+export function customFunctionOf({ settings }: ConflictRule): readonly [name: string, version: number] {
   return [settings['function'] as string, settings['functionVersion'] as number]
 }
 
@@ -96,24 +96,24 @@ function changeOf({ puts, drops, deletions }: Edits, keys: ReadonlySet<string>):
   const writes = [...puts, ...drops]
     .filter(({ key }) => keys.has(key))
     .map(({ key, type, path, value }): Value => {
-      const held = value && valueIn(value)
-      const place = path === rootPath ? null : (valueOfPath(path) ?? null)
-      return { key, type: typeOf(type)?.name ?? '', path: place, ...(held !== undefined && { value: held }) }
+      const decoded = value && tryDecodeValue(value)
+      const location = path === rootPath ? null : (valueOfPath(path) ?? null)
+      return { key, type: typeOf(type)?.name ?? '', path: location, ...(decoded !== undefined && { value: decoded }) }
     })
   const change = { writes, deleted: deletions.map(({ key }) => key).filter((key) => keys.has(key)) }
   return fits(change, limits.customBytes / 4) ? change : null
 }
 
 /** Whether a value can be passed to a function: it is not too large, and not nested too deeply. */
-function fits(value: Value | Meeting, mostBytes: number): boolean {
+function fits(value: Value | Meeting, maxBytes: number): boolean {
   try {
-    return encodeValue(value).length <= mostBytes
+    return encodeValue(value).length <= maxBytes
   } catch {
     return false
   }
 }
 
-function entriesIn(keys: readonly string[], values: Values): Meeting['entries'] {
+function readEntries(keys: readonly string[], values: Values): Meeting['entries'] {
   const entries: Record<string, Value> = {}
   for (const key of keys) {
     const entry = values.entry(key)
@@ -123,12 +123,12 @@ function entriesIn(keys: readonly string[], values: Values): Meeting['entries'] 
   return entries
 }
 
-/** Undefined if it is too large for a function. */
-function meetingOf(a: Rival, b: Rival, entries: Meeting['entries']): Meeting | undefined {
+/** Builds the function's argument, or returns undefined if it would be too large. */
+function buildCandidate(a: ConcurrentWrite, b: ConcurrentWrite, entries: Meeting['entries']): Meeting | undefined {
   if (a.touch.note === null || b.touch.note === null) return undefined
   const changes = [a, b].sort(byTime).map(({ agent, time, touch: { note } }) => {
     return { agent, at: timeToMs(time), ...(note as unknown as Pick<MeetingChange, 'writes' | 'deleted'>) }
   })
-  const meeting = { entries, changes: changes as [MeetingChange, MeetingChange] }
-  return fits(meeting, limits.customBytes) ? meeting : undefined
+  const candidate = { entries, changes: changes as [MeetingChange, MeetingChange] }
+  return fits(candidate, limits.customBytes) ? candidate : undefined
 }

@@ -1,24 +1,24 @@
-/** One writer deleted an entry, or a field of a record, while another updated it. */
+/** The `delete` rule: one writer deleted an entry, or a field of a record, while another concurrently updated it. */
 import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
-import { deletionOf, namesIn, touchOf, under } from './edits.ts'
-import { kindOfRule, type Rival, type RuleKind, type RuleVerdict } from './rule.ts'
+import { deletionOf, fieldNamesOf, touchOf, withKeyPrefix } from './edits.ts'
+import { defineRule, type ConcurrentWrite, type RuleKind, type RuleVerdict } from './rule.ts'
 import { isWithin } from './field.ts'
 
-export const deletion: RuleKind = kindOfRule({
+export const deletion: RuleKind = defineRule({
   name: 'delete',
   says: 'one writer deleted what another updated at the same time',
   severity: 'medium',
   advice: 'Decide whether it should be gone. Until then the update is shown.',
   isPerEntry: true,
   touches: ({ written, drops, deletions }, { prefix }) => {
-    if (drops.length === 0 && deletions.length === 0) return under(prefix, written)
+    if (drops.length === 0 && deletions.length === 0) return withKeyPrefix(prefix, written)
     return [
-      ...under(prefix, written),
-      ...under(prefix, drops)
+      ...withKeyPrefix(prefix, written),
+      ...withKeyPrefix(prefix, drops)
         .filter(({ type }) => hasFields(type))
         .map((drop) => touchOf(drop, drop.key)),
-      ...under(prefix, deletions).map(({ key, type }) => deletionOf(key, type, key)),
+      ...withKeyPrefix(prefix, deletions).map(({ key, type }) => deletionOf(key, type, key)),
     ]
   },
   sort: ({ act }) => (act === 'put' ? 1 : 2),
@@ -30,7 +30,7 @@ export function hasFields(type: number): boolean {
   return type === record.id || type === register.id
 }
 
-function verdict(removal: Rival, update: Rival): RuleVerdict | undefined {
+function verdict(removal: ConcurrentWrite, update: ConcurrentWrite): RuleVerdict | undefined {
   const { touch: removed } = removal
   const { touch: updated } = update
   if (updated.act !== 'put' || removed.act === 'put') return undefined
@@ -39,7 +39,7 @@ function verdict(removal: Rival, update: Rival): RuleVerdict | undefined {
     return { subject: [removed.key], target: { key: removed.key, type: updated.type } }
   }
   if (removed.type !== updated.type) return undefined
-  const isDisputed = removed.path === updated.path || isWithin(namesIn(removed.path), namesIn(updated.path))
+  const isDisputed = removed.path === updated.path || isWithin(fieldNamesOf(removed.path), fieldNamesOf(updated.path))
   const { key, type, path } = removed
   return isDisputed ? { subject: [key], target: { key, type, path } } : undefined
 }

@@ -1,10 +1,11 @@
 /**
- * Describes what one delta did within a document, in the same terms for Automerge and Yjs: the places that it set, the values that it
- * removed, and the existing objects that it wrote into. It reads only the bytes of the delta, with our own bounded checks of both
- * formats. Neither library runs here, and the rest of the document is not read.
+ * Describes what one delta did within a document, in the same terms for Automerge and Yjs: the locations that it set,
+ * the values that it removed, and the existing objects that it wrote into. It reads only the bytes of the delta, using
+ * our own bounds-checked parsers for both formats. Neither library runs here, and the rest of the document is not read.
  *
- * A *place* has the same name for all its writers. In Automerge it is a key of an object, or an item of a list. A Yjs client names a
- * key only if the key had no value. A write over an existing value names that value, which is then the place.
+ * A *place* is a location that has the same name for all its writers. In Automerge it is a key of an object or an item
+ * of a list. A Yjs client names a key only if the key had no value; a write over an existing value names that value,
+ * which is then the place.
  */
 import { digestOf } from '../../base/digest.ts'
 import { limits } from '../../base/limits.ts'
@@ -26,19 +27,19 @@ export interface PlaceChange {
 }
 
 /**
- * Longer names are replaced by digests, because names are part of the subject of a case. The length is a guess: hardly
- * anybody reads a longer name.
+ * Longer names are replaced by digests, because names are part of a case's subject and a longer name is rarely read.
+ * Untuned.
  */
-const nameUnits = 128
+const maxNameLength = 128
 
 /**
- * Replaces long names by their digests. A change can give one name to two hundred thousand things for a byte each, so names must be short
- * before they are used.
+ * Returns a memoizing function that replaces long names with their digests. A change can apply one name to two hundred
+ * thousand operations at one byte each, so names must be shortened before they are used.
  */
 function nameShortener(): (name: string) => string {
   const digests = new Map<string, string>()
   return (name) => {
-    if (name.length <= nameUnits) return name
+    if (name.length <= maxNameLength) return name
     let digest = digests.get(name)
     if (digest === undefined) digests.set(name, (digest = digestOf(name)))
     return digest
@@ -48,8 +49,8 @@ function nameShortener(): (name: string) => string {
 /** A value, or a container that the same delta filled. */
 type Content = Value | Container
 
-/** Deeper values are left out: they are evidence, which has a limited depth. */
-const deepest = 16
+/** Deeper values are omitted, because they become evidence, whose depth is limited. */
+const maxDepth = 16
 const head = '_head'
 
 /** A map, list or text, as far as one delta filled it. */
@@ -83,8 +84,8 @@ class Container {
   }
 
   value(depth: number): Value {
-    if (depth === deepest) return null
-    const fields = Object.fromEntries(Array.from(this.#fields, ([key, one]) => [key, valueOf(one, depth + 1)]))
+    if (depth === maxDepth) return null
+    const fields = Object.fromEntries(Array.from(this.#fields, ([key, content]) => [key, valueOf(content, depth + 1)]))
     if (this.#kind === 'map') return fields
     const items: Value[] = []
     for (let at = this.#next.get(head); at !== undefined; at = this.#next.get(at)) {
@@ -111,7 +112,10 @@ class PlaceChanges {
     this.#byPlace.set(place.join('\u0000'), { place, did: 'remove', content: null })
   }
 
-  /** Collects what is written into an existing object or text. Undefined if its place was also set or removed, which says more. */
+  /**
+   * Returns a container that collects writes into an existing object or text. Returns undefined if its place was also
+   * set or removed, which takes precedence.
+   */
   inside(place: DocumentPlace, kind: 'map' | 'text'): Container | undefined {
     const at = place.join('\u0000')
     let change = this.#byPlace.get(at)
@@ -143,22 +147,24 @@ export function automergeEdit(changes: readonly ChangeChunk[]): readonly PlaceCh
       let content: Content | undefined = value
       if (does === 'map' || does === 'list' || does === 'text') created.set(name, (content = new Container(does)))
       else if (does === 'delete') content = undefined
-      const home = created.get(object)
-      const into = home ?? (object === '_root' ? undefined : edit.inside([object], key === undefined ? 'text' : 'map'))
+      const container = created.get(object)
+      const into =
+        container ?? (object === '_root' ? undefined : edit.inside([object], key === undefined ? 'text' : 'map'))
       if (does !== 'increment') {
         if (key !== undefined) into?.set(key, content)
         else if (inserted) into?.insert(name, element, content)
         else into?.replace(element ?? '', content)
       }
-      if (home !== undefined || inserted) continue
+      if (container !== undefined || inserted) continue
       const place = key === undefined ? [element ?? ''] : [object, key]
-      const before = over.filter((one) => !own.has(one))
-      // An increment counts as a write into the counter, because it is lost if somebody replaces the counter.
-      if (does === 'increment') for (const one of before) edit.inside([one], 'text')?.insert(name, undefined, value)
+      const before = over.filter((operation) => !own.has(operation))
+      // An increment counts as a write into the counter, because it is lost if another writer replaces the counter.
+      if (does === 'increment')
+        for (const operation of before) edit.inside([operation], 'text')?.insert(name, undefined, value)
       else {
         if (content === undefined) edit.remove(place)
         else edit.set(place, content, name, before)
-        for (const one of before) if (one !== element) edit.remove([one])
+        for (const operation of before) if (operation !== element) edit.remove([operation])
       }
     }
   }
@@ -175,12 +181,16 @@ interface Position {
 /** Kinds of containers, by the numbers that Yjs gives to its shared types. */
 const typeKinds = ['list', 'map', 'text', '', 'fragment', '', 'xml'] as const
 
-/** What the updates of one delta did in a Yjs document, to keys and what they hold. Letters are left to the rule `text`. */
+/**
+ * Returns what the updates of one delta did to the keys of a Yjs document and their values. Character edits are left to
+ * the `text` rule.
+ */
 export function yjsEdit(updates: readonly Update[]): readonly PlaceChange[] {
   const edit = new PlaceChanges()
   const { removed, deleted } = rangesOf(updates)
   const shorten = nameShortener()
-  // The value of a key is a single unit. Long ranges are letters, so short ranges come first, and the rest may be cut.
+  // The value of a key is a single unit, and long ranges are characters. Short ranges therefore come first, and the
+  // rest may be truncated.
   let left = limits.documentPlaces
   for (const [client, from, to] of removed.toSorted((a, b) => a[2] - a[1] - (b[2] - b[1]))) {
     for (let clock = from; clock < to && left > 0; clock++, left--) edit.remove([unitName({ client, clock })])
@@ -196,18 +206,18 @@ export function yjsEdit(updates: readonly Update[]): readonly PlaceChange[] {
       const isGone = struct.kind === structKind.deleted || deleted.has(struct)
       const contents = isGone ? [] : contentsOf(update, struct, created)
       const { parent } = struct
-      const home =
+      const target =
         position.home ??
         (typeof parent === 'object' ? edit.inside([unitName(parent)], struct.keyed ? 'map' : 'text') : undefined)
       if (struct.keyed) {
-        home?.set(position.key, contents[0])
+        target?.set(position.key, contents[0])
         if (position.home === undefined && contents[0] !== undefined) edit.set(position.place, contents[0])
         continue
       }
       let after = struct.left && unitName(struct.left)
       for (const [at, content] of contents.entries()) {
         const name = at === contents.length - 1 ? last : unitName({ client: struct.client, clock: struct.clock + at })
-        home?.insert(name, after, content)
+        target?.insert(name, after, content)
         after = name
       }
     }

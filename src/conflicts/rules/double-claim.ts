@@ -1,16 +1,16 @@
 /**
- * Two agents hold one claim: each acquired it on its side of a partition, while the claim of the other had not expired. An expired claim
- * was free to take.
+ * The `claim` rule: two agents hold one claim. Each acquired it on its own side of a partition, while the other's claim
+ * had not expired. Taking an expired claim is not a conflict.
  */
-import { valueIn } from '../../base/msgpack.ts'
+import { tryDecodeValue } from '../../base/msgpack.ts'
 import { isObject } from '../../base/value.ts'
 import { rootPath } from '../../crdt/merge-cell.ts'
 import { timeToMs } from '../../crdt/clock.ts'
 import { claim } from '../../crdt/types/claim.ts'
-import { under } from './edits.ts'
-import { kindOfRule, type Rival, type RuleKind } from './rule.ts'
+import { withKeyPrefix } from './edits.ts'
+import { defineRule, type ConcurrentWrite, type RuleKind } from './rule.ts'
 
-export const doubleClaim: RuleKind = kindOfRule({
+export const doubleClaim: RuleKind = defineRule({
   name: 'claim',
   version: 2,
   says: 'two agents hold one claim',
@@ -19,23 +19,23 @@ export const doubleClaim: RuleKind = kindOfRule({
   isPerEntry: true,
   actsOutside: true,
   touches: ({ written }, { prefix }) =>
-    under(prefix, written).filter(({ type, path }) => type === claim.id && path === rootPath),
+    withKeyPrefix(prefix, written).filter(({ type, path }) => type === claim.id && path === rootPath),
   judge: (a, b) => {
-    const one = tenureOf(a)
-    const other = tenureOf(b)
-    if (one === undefined || other === undefined || one.owner === other.owner) return undefined
-    if (one.untilMs < other.fromMs || other.untilMs < one.fromMs) return undefined
+    const first = tenureOf(a)
+    const second = tenureOf(b)
+    if (first === undefined || second === undefined || first.owner === second.owner) return undefined
+    if (first.untilMs < second.fromMs || second.untilMs < first.fromMs) return undefined
     const { key } = a.touch
     return { subject: [key], target: { key, type: claim.id, path: rootPath } }
   },
   /** One agent had released the claim before the other took it. */
-  agree: (rivals) => {
-    if (rivals.some((rival) => rival.earlier() === undefined)) return false
-    const tenures = rivals.map((rival) => {
-      const first = rival.earlier()?.at(-1) ?? rival
-      const held = valueIn(rival.value)
-      const isReleased = isObject(held) && held['owner'] === null
-      return { from: first.time, to: isReleased ? rival.time : Infinity }
+  agree: (values) => {
+    if (values.some((write) => write.earlier() === undefined)) return false
+    const tenures = values.map((write) => {
+      const first = write.earlier()?.at(-1) ?? write
+      const state = tryDecodeValue(write.value)
+      const isReleased = isObject(state) && state['owner'] === null
+      return { from: first.time, to: isReleased ? write.time : Infinity }
     })
     const inOrder = tenures.sort((a, b) => a.from - b.from)
     return inOrder.every(({ from }, at) => at === 0 || (inOrder[at - 1] as { to: number }).to <= from)
@@ -43,10 +43,13 @@ export const doubleClaim: RuleKind = kindOfRule({
 })
 
 /** The claim that a write made. Undefined if the write released the claim. */
-function tenureOf({ time, touch: { value } }: Rival): { owner: string; fromMs: number; untilMs: number } | undefined {
-  const held = value && valueIn(value)
-  if (!isObject(held)) return undefined
-  const { owner, until: untilMs } = held
+function tenureOf({
+  time,
+  touch: { value },
+}: ConcurrentWrite): { owner: string; fromMs: number; untilMs: number } | undefined {
+  const state = value && tryDecodeValue(value)
+  if (!isObject(state)) return undefined
+  const { owner, until: untilMs } = state
   return typeof owner === 'string' && typeof untilMs === 'number'
     ? { owner, fromMs: timeToMs(time), untilMs }
     : undefined

@@ -1,11 +1,11 @@
 /**
- * The edits of one delta, as rules see them: values that it put, values that it dropped, entries that it deleted. System entries are
- * left out. So are removals of expired values, which were agreed on when the value was written, removals by decisions, which
- * only take away what lost, and the repairs of `decision-repairs.ts`.
+ * The edits of one delta, as rules see them: values put, values dropped and entries deleted. The following are
+ * excluded: system entries; removals of expired values, which were agreed when the value was written; removals by
+ * decisions, which only remove the losing side; and the repairs of `decision-repairs.ts`.
  */
 import { digestOf } from '../../base/digest.ts'
 import { limits } from '../../base/limits.ts'
-import { valueIn } from '../../base/msgpack.ts'
+import { tryDecodeValue } from '../../base/msgpack.ts'
 import { none } from '../../base/short-lists.ts'
 import { isObject, type Value } from '../../base/value.ts'
 import { rootPath, type Path, type Siblings, type TypeId } from '../../crdt/merge-cell.ts'
@@ -24,7 +24,7 @@ export interface Put extends CellWrite {
   readonly value: Uint8Array
 }
 
-/** The fields that a delta gave to one thing: a record, or an object in a register, a log or a set. */
+/** The fields that a delta wrote to one object: a record, or an object in a register, log or set. */
 interface WrittenObject {
   readonly key: string
   get(field: string): Value | undefined
@@ -65,7 +65,7 @@ export class Edits {
   }
 
   get rows(): readonly WrittenObject[] {
-    return (this.#rows ??= rowsIn(this.puts))
+    return (this.#rows ??= writtenObjects(this.puts))
   }
 
   /** The puts as touches, each in the bucket of its entry. Many rules need no more. */
@@ -74,8 +74,8 @@ export class Edits {
   }
 }
 
-/** Rebuilds from live siblings what they still show of the deltas that wrote them. */
-export function deltasBehind(cells: readonly LiveCell[]): readonly Delta[] {
+/** Reconstructs partial deltas from the live siblings that they wrote. */
+export function rebuildDeltas(cells: readonly LiveCell[]): readonly Delta[] {
   const deltas = new Map<string, Delta & { readonly writes: CellWrite[] }>()
   for (const { key, type, path, siblings } of cells) {
     for (const { origin, seq, time, agent, value, expires } of siblings) {
@@ -91,35 +91,38 @@ export function deltasBehind(cells: readonly LiveCell[]): readonly Delta[] {
   return [...deltas.values()]
 }
 
-/** Levels of nesting that a case and its notices add around a value. */
-const wrappings = 8
+/** Levels of nesting that a case and its notifications add around a value. */
+const wrapperDepth = 8
 
 /** The value, or its digest if it is nested too deeply to be put into a case. */
 export function nestable(value: Value): Value {
-  return isDeeper(value, limits.valueDepth - wrappings) ? digestOf(value) : value
+  return isDeeper(value, limits.valueDepth - wrapperDepth) ? digestOf(value) : value
 }
 
-function isDeeper(value: Value, most: number): boolean {
+function isDeeper(value: Value, maxDepth: number): boolean {
   if (typeof value !== 'object' || value === null || value instanceof Uint8Array) return false
-  return most === 0 || Object.values(value).some((one: Value) => isDeeper(one, most - 1))
+  return maxDepth === 0 || Object.values(value).some((child: Value) => isDeeper(child, maxDepth - 1))
 }
 
 /** Recently decoded paths. Most deltas write to the same few fields. */
 const namesByPath = new Map<Path, readonly string[]>()
-const pathsKept = 1024
+const maxCachedPaths = 1024
 
-/** The names in the path of a record's field. Empty for other paths. */
-export function namesIn(path: Path): readonly string[] {
+/** Returns the field names in the path of a record's field, or an empty list for other paths. */
+export function fieldNamesOf(path: Path): readonly string[] {
   let names = namesByPath.get(path)
   if (names !== undefined) return names
   const value = valueOfPath(path)
   names = Array.isArray(value) && value.every((name) => typeof name === 'string') ? (value as string[]) : none
-  if (namesByPath.size >= pathsKept) namesByPath.clear()
+  if (namesByPath.size >= maxCachedPaths) namesByPath.clear()
   namesByPath.set(path, names)
   return names
 }
 
-export function under<Keyed extends { readonly key: string }>(prefix: string, all: readonly Keyed[]): readonly Keyed[] {
+export function withKeyPrefix<Keyed extends { readonly key: string }>(
+  prefix: string,
+  all: readonly Keyed[],
+): readonly Keyed[] {
   return prefix === '' || all.length === 0 ? all : all.filter(({ key }) => key.startsWith(prefix))
 }
 
@@ -133,7 +136,7 @@ class WrittenRecord implements WrittenObject {
 
   get(field: string): Value | undefined {
     const put = this.#find(field)
-    return put && valueIn(put.value)
+    return put && tryDecodeValue(put.value)
   }
 
   putOf(field: string): Put {
@@ -145,7 +148,7 @@ class WrittenRecord implements WrittenObject {
   }
 }
 
-function rowsIn(puts: readonly Put[]): WrittenObject[] {
+function writtenObjects(puts: readonly Put[]): WrittenObject[] {
   const rows: WrittenObject[] = []
   const records = new Map<string, WrittenRecord>()
   for (const put of puts) {
@@ -159,9 +162,9 @@ function rowsIn(puts: readonly Put[]): WrittenObject[] {
       }
       row.puts.push(put)
     } else if (type === register.id || type === log.id || type === set.id) {
-      const held = type === set.id ? valueOfPath(path) : valueIn(value)
-      if (!isObject(held)) continue
-      rows.push({ key, get: (field) => (Object.hasOwn(held, field) ? held[field] : undefined), putOf: () => put })
+      const object = type === set.id ? valueOfPath(path) : tryDecodeValue(value)
+      if (!isObject(object)) continue
+      rows.push({ key, get: (field) => (Object.hasOwn(object, field) ? object[field] : undefined), putOf: () => put })
     }
   }
   return rows
@@ -169,25 +172,28 @@ function rowsIn(puts: readonly Put[]): WrittenObject[] {
 
 /** The puts of one named field of records. Without a name, the puts of registers. */
 export function writtenTo(field: string | undefined, { written }: Edits, prefix: string): readonly Touch[] {
-  return under(prefix, written).filter(({ type, path }) =>
+  return withKeyPrefix(prefix, written).filter(({ type, path }) =>
     field === undefined ? type === register.id && path === rootPath : type === record.id && isField(path, field),
   )
 }
 
 /** Whether this is a field of the record itself, and not of an object in it. */
 export function isField(path: Path, field: string): boolean {
-  const names = namesIn(path)
+  const names = fieldNamesOf(path)
   return names.length === 1 && names[0] === field
 }
 
-/** A field of records that maps names to values, such as `basedOn: { 'plan-1': version }`: each name that was put, with its write. */
+/**
+ * Returns the writes into a map-valued record field, such as `basedOn: { 'plan-1': version }`: each name that was put,
+ * with its write.
+ */
 export function putsInMap(
   { puts }: Edits,
   { prefix, settings }: ConflictRule,
 ): { readonly put: Put; readonly name: string }[] {
   return puts.flatMap((put) => {
     if (put.type !== record.id || !put.key.startsWith(prefix)) return none
-    const [field, name, ...deeper] = namesIn(put.path)
+    const [field, name, ...deeper] = fieldNamesOf(put.path)
     return field === settings['field'] && name !== undefined && deeper.length === 0 ? [{ put, name }] : none
   })
 }

@@ -1,12 +1,12 @@
 /**
- * An effect outside of Skein happened twice: one idempotency key has two different receipts. Overwriting or deleting a
- * receipt does not undo its effect, so the index keeps the receipts that a record or a register has had on this node.
- * It does not keep those with a time to live, nor the items that were removed from a log or a set.
+ * The `effect` rule: an external effect happened twice, because one idempotency key has two different receipts.
+ * Overwriting or deleting a receipt does not undo its effect, so the index retains the receipts that a record or
+ * register has held on this node. It does not retain receipts with a time to live, or items removed from a log or set.
  */
 import { equalBytes } from '../../base/bytes.ts'
 import { digestOf } from '../../base/digest.ts'
 import { limits } from '../../base/limits.ts'
-import { truth } from '../../base/schema.ts'
+import { boolean } from '../../base/schema.ts'
 import { none } from '../../base/short-lists.ts'
 import type { Value } from '../../base/value.ts'
 import type { Entry } from '../../crdt/change.ts'
@@ -16,8 +16,8 @@ import { record } from '../../crdt/types/record.ts'
 import type { IndexTerm } from '../../replica/secondary-index.ts'
 import { nestable, type LiveCell } from './edits.ts'
 import { fieldInCell, fieldValues, partWithFields, valueExcerpt, type FieldValue } from './invariant.ts'
-import { kindOfInvariant, type RuleKind } from './rule.ts'
-import { someText } from './settings.ts'
+import { defineInvariant, type RuleKind } from './rule.ts'
+import { nonEmptyString } from './settings.ts'
 
 /** The data of a term: a receipt, and the write that recorded it. */
 type Receipt = {
@@ -30,11 +30,11 @@ type Receipt = {
   readonly time: number
   readonly agent: string
   readonly expires: number
-  /** The value of the cell, or its length if a case would not keep it. */
+  /** The value of the cell, or its length if it is too long for a case to record. */
   readonly cell: Uint8Array | number
 }
 
-export const doubleEffect: RuleKind = kindOfInvariant({
+export const doubleEffect: RuleKind = defineInvariant({
   name: 'effect',
   says: 'two receipts stand under one idempotency key',
   severity: 'critical',
@@ -43,10 +43,10 @@ export const doubleEffect: RuleKind = kindOfInvariant({
   advice: 'Ask the provider what really happened. Do not try again, and compensate one of the two if both did.',
   actsOutside: true,
   settings: {
-    receipt: someText,
-    'key?': someText,
-    // Nodes of version 0.3 read this from the replicated rules: without it they do not report an overwritten receipt.
-    'overwritten?': truth,
+    receipt: nonEmptyString,
+    'key?': nonEmptyString,
+    // Nodes of version 0.3 read this from the replicated rules. Without it they do not report an overwritten receipt.
+    'overwritten?': boolean,
   },
   invariant: ({ prefix, settings }) => {
     const { receipt: receiptField, key: keyField } = settings as { readonly receipt: string; readonly key?: string }
@@ -55,11 +55,11 @@ export const doubleEffect: RuleKind = kindOfInvariant({
       partOf: keyField === undefined ? partWithFields(receiptField) : partWithFields(receiptField, keyField),
       terms: (entry, part, previous) => {
         const earlier = previous.map(receiptOf)
-        const live = fieldValues(entry, part, receiptField, 'all').flatMap((found) => {
-          const digest = digestOf(nestable(found.value))
+        const live = fieldValues(entry, part, receiptField, 'all').flatMap((field) => {
+          const digest = digestOf(nestable(field.value))
           // A receipt stays under the key that it was recorded with, even if the entry is reused for another key.
-          const indexed = earlier.find((receipt) => sameDot(receipt, found.sibling) && receipt.digest === digest)
-          return indexed ?? newReceipt(entry, found, digest, keyField) ?? none
+          const indexed = earlier.find((receipt) => sameDot(receipt, field.sibling) && receipt.digest === digest)
+          return indexed ?? newReceipt(entry, field, digest, keyField) ?? none
         })
         const isRetained = (receipt: Receipt): boolean =>
           receipt.expires === 0 && !live.some((other) => isSameReceipt(receipt, other))
@@ -68,7 +68,7 @@ export const doubleEffect: RuleKind = kindOfInvariant({
       },
       subjects: (_, { after }, index) =>
         after
-          .filter((term) => index.count(term.value) > 1 || after.some((other) => isRival(term, other)))
+          .filter((term) => index.count(term.value) > 1 || after.some((other) => hasSameKey(term, other)))
           .map((term) => [receiptOf(term).idempotencyKey]),
       violation: ([idempotencyKey = null], state) => {
         const members = state.members(digestOf([idempotencyKey]))
@@ -83,7 +83,7 @@ export const doubleEffect: RuleKind = kindOfInvariant({
           witnesses: () => members.flatMap(({ key, terms }) => terms.map((term) => witnessOf(key, receiptOf(term)))),
         }
       },
-      // A receipt that was decided on and is written again is no further effect.
+      // Rewriting a receipt that a decision already covered is not a further effect.
       isNoWorse: (later, decided) =>
         later.every(({ type, path, siblings }) =>
           siblings.every(({ value }) =>
@@ -108,7 +108,7 @@ function receiptOf({ data }: IndexTerm): Receipt {
   return data as Receipt
 }
 
-function isRival(a: IndexTerm, b: IndexTerm): boolean {
+function hasSameKey(a: IndexTerm, b: IndexTerm): boolean {
   return a !== b && a.value === b.value
 }
 
@@ -116,16 +116,19 @@ function isSameReceipt(a: Receipt, b: Receipt): boolean {
   return a.digest === b.digest && digestOf(a.idempotencyKey) === digestOf(b.idempotencyKey)
 }
 
-function newReceipt(entry: Entry, found: FieldValue, digest: string, keyField?: string): Receipt | undefined {
-  const key = keyField === undefined ? entry.key : idempotencyKeyOf(entry, found, keyField)
+function newReceipt(entry: Entry, field: FieldValue, digest: string, keyField?: string): Receipt | undefined {
+  const key = keyField === undefined ? entry.key : idempotencyKeyOf(entry, field, keyField)
   if (key === null) return undefined
-  const { type, path, sibling } = found
+  const { type, path, sibling } = field
   const { origin, seq, time, agent, expires, value } = sibling
   const cell = value.length > limits.caseValueBytes ? value.length : value.slice()
   return { idempotencyKey: nestable(key), digest, type, path, origin, seq, time, agent, expires, cell }
 }
 
-/** In a record, the key that was written with the receipt, else the last one before it, else the first one after it. */
+/**
+ * Returns the idempotency key of a receipt. In a record this is the key written with the receipt, else the last one
+ * before it, else the first one after it.
+ */
 function idempotencyKeyOf(entry: Entry, receipt: FieldValue, keyField: string): Value {
   if (receipt.type !== record.id) return fieldInCell(receipt, receipt.sibling.value, keyField)
   const keys = fieldValues(entry, '', keyField, 'all')
@@ -135,7 +138,7 @@ function idempotencyKeyOf(entry: Entry, receipt: FieldValue, keyField: string): 
 }
 
 function witnessOf(key: string, { type, path, origin, seq, time, agent, expires, cell }: Receipt): LiveCell {
-  // Of a value this long, a case records only the length.
+  // A case records only the length of a value this long.
   const value = typeof cell === 'number' ? new Uint8Array(cell) : cell
   return { key, type, path, siblings: [{ origin, seq, time, agent, expires, value }] }
 }

@@ -1,13 +1,16 @@
-/** A field was given two values that exclude each other: one writer finished a task, another cancelled it. */
-import { valueIn } from '../../base/msgpack.ts'
+/**
+ * The `exclusive` rule: one field was concurrently set to two incompatible values. For example, one writer finished a
+ * task while another cancelled it.
+ */
+import { tryDecodeValue } from '../../base/msgpack.ts'
 import { writtenTo } from './edits.ts'
-import { kindOfRule, type Rival, type RuleKind } from './rule.ts'
-import { areEqual } from './rival-values.ts'
-import { verdictOn } from './field.ts'
-import { listOf, text } from '../../base/schema.ts'
-import { someText } from './settings.ts'
+import { defineRule, type ConcurrentWrite, type RuleKind } from './rule.ts'
+import { areValuesEqual } from './rival-values.ts'
+import { verdictOnField } from './field.ts'
+import { listOf, string } from '../../base/schema.ts'
+import { nonEmptyString } from './settings.ts'
 
-export const exclusive: RuleKind = kindOfRule({
+export const exclusive: RuleKind = defineRule({
   name: 'exclusive',
   says: 'one field was given two values that exclude one another',
   severity: 'high',
@@ -16,21 +19,21 @@ export const exclusive: RuleKind = kindOfRule({
   isPerEntry: true,
   lastsWhile: 'values-conflict',
   settings: {
-    'field?': someText,
-    values: { ...listOf({ ...listOf(text), minItems: 2 }), minItems: 1 },
+    'field?': nonEmptyString,
+    values: { ...listOf({ ...listOf(string), minItems: 2 }), minItems: 1 },
   },
   touches: (edits, { prefix, settings }) => writtenTo(settings['field'] as string | undefined, edits, prefix),
   judge: (a, b, { settings }) => {
-    const one = heldText(a)
-    const other = heldText(b)
-    if (one === undefined || other === undefined || one === other) return undefined
+    const first = writtenString(a)
+    const second = writtenString(b)
+    if (first === undefined || second === undefined || first === second) return undefined
     const groups = settings['values'] as readonly (readonly string[])[]
-    return groups.some((group) => group.includes(one) && group.includes(other)) ? verdictOn(a) : undefined
+    return groups.some((group) => group.includes(first) && group.includes(second)) ? verdictOnField(a) : undefined
   },
-  agree: areEqual,
+  agree: areValuesEqual,
 })
 
-export function heldText({ touch: { value } }: Rival): string | undefined {
-  const held = value && valueIn(value)
-  return typeof held === 'string' ? held : undefined
+export function writtenString({ touch: { value } }: ConcurrentWrite): string | undefined {
+  const decoded = value && tryDecodeValue(value)
+  return typeof decoded === 'string' ? decoded : undefined
 }

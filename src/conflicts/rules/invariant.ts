@@ -1,9 +1,10 @@
 /**
- * An invariant is a rule about the state of a space, not about a pair of deltas. So it gives the same verdict however
- * the replicas met. Each declared invariant has a secondary index, whose changes say which subjects to check.
+ * An invariant is a rule about the state of a space rather than about a pair of deltas, so its verdict does not depend
+ * on how the replicas synchronized. Each declared invariant has a secondary index, whose changes identify the subjects
+ * to check.
  */
 import { limits } from '../../base/limits.ts'
-import { valueIn } from '../../base/msgpack.ts'
+import { tryDecodeValue } from '../../base/msgpack.ts'
 import { none } from '../../base/short-lists.ts'
 import { isObject, type Value } from '../../base/value.ts'
 import { cellKey, type Entry } from '../../crdt/change.ts'
@@ -38,9 +39,12 @@ export interface IndexedState {
 }
 
 export interface InvariantViolation {
-  /** How far the invariant is broken. A local write must not increase this. */
+  /** How badly the invariant is violated. A local write must not increase it. */
   readonly degree: number | bigint
-  /** Names what has accumulated, if the index retains only some of it. A further name is worse even at the same degree. */
+  /**
+   * Identifies what has accumulated, if the index retains only some of it. A new name makes the violation worse even at
+   * the same degree.
+   */
   readonly occurrences?: ReadonlySet<string>
   /** The entries that are involved. */
   readonly keys: readonly string[]
@@ -75,7 +79,10 @@ export interface FieldValue extends Pick<LiveCell, 'type' | 'path'> {
   readonly sibling: Sibling
 }
 
-/** An item of a log or a set is a part of its own. A record or a register is the part ''. */
+/**
+ * Returns the function that maps a cell to its indexed part. Each item of a log or set is its own part; a record or
+ * register is the part ''.
+ */
 export function partWithFields(...fields: readonly string[]): IndexDefinition['partOf'] {
   return (cell) => {
     const type = cell.charCodeAt(0)
@@ -87,7 +94,7 @@ export function partWithFields(...fields: readonly string[]): IndexDefinition['p
 
 /** The field in the object that a cell of a register, a log or a set holds. */
 export function fieldInCell({ type, path }: Pick<LiveCell, 'type' | 'path'>, bytes: Uint8Array, field: string): Value {
-  const object = type === set.id ? valueOfPath(path) : valueIn(bytes)
+  const object = type === set.id ? valueOfPath(path) : tryDecodeValue(bytes)
   return isObject(object) && Object.hasOwn(object, field) ? (object[field] ?? null) : null
 }
 
@@ -107,7 +114,7 @@ export function fieldValues(entry: Entry, part: string, field: string, which: 's
     const all = entry.cells(cell.type).get(cell.path)
     const siblings = which === 'shown' && part === '' && all.length > 1 ? [newest(all) as Sibling] : all
     return siblings.flatMap((sibling) => {
-      const value = cell.type === record.id ? valueIn(sibling.value) : fieldInCell(cell, sibling.value, field)
+      const value = cell.type === record.id ? tryDecodeValue(sibling.value) : fieldInCell(cell, sibling.value, field)
       // In a record, an object only marks that fields may follow below it.
       const isAbsent = value === undefined || value === null || (cell.type === record.id && isObject(value))
       return isAbsent ? none : [{ ...cell, value, sibling }]
@@ -134,7 +141,7 @@ export function partsWithValue(entry: Entry, value: Value, state: IndexedState):
   return ['', ...items]
 }
 
-/** Whether a value or a subject, which anybody may have written, can be looked up as the key of an entry. */
+/** Reports whether an untrusted value or subject can be looked up as an entry key. */
 export function isUserKey(key: Value | undefined): key is string {
   return typeof key === 'string' && key !== '' && key.length <= limits.keyBytes && !isSystemKey(key)
 }

@@ -1,17 +1,18 @@
 /**
- * Two writes contradict each other in meaning. No comparison of deltas can tell: a detector judges candidate pairs
- * asynchronously (`../meaning/candidates.ts`), or an agent raises the case itself (`../meaning/raise.ts`).
+ * The `meaning` rule: two writes contradict each other semantically. Comparing deltas cannot detect this. Instead a
+ * detector evaluates candidate pairs asynchronously (`../meaning/candidates.ts`), or an agent raises the case itself
+ * (`../meaning/raise.ts`).
  *
- * Such a case is an opinion, so it must not affect writes. It never holds entries, and it is for a person to decide,
- * which keeps away every policy that does not name its rule, also on nodes of earlier versions.
+ * Such a case is an opinion, so it must not affect writes. It never holds entries, and it requires a human decision,
+ * which excludes every policy that does not name its rule, including on nodes of earlier versions.
  */
 import { limits } from '../../base/limits.ts'
-import { number, whole } from '../../base/schema.ts'
+import { number, integer } from '../../base/schema.ts'
 import { none } from '../../base/short-lists.ts'
-import { kindOfRule, type ConflictRule, type RuleKind } from './rule.ts'
-import { invalidSetting, someText, someTexts } from './settings.ts'
+import { defineRule, type ConflictRule, type RuleKind } from './rule.ts'
+import { invalidSetting, nonEmptyString, nonEmptyStringList } from './settings.ts'
 
-export const meaning: RuleKind = kindOfRule({
+export const meaning: RuleKind = defineRule({
   name: 'meaning',
   says: 'a detector judged that two writes contradict each other',
   severity: 'low',
@@ -20,11 +21,11 @@ export const meaning: RuleKind = kindOfRule({
   isPerEntry: true,
   lastsWhile: 'sides-live',
   settings: {
-    detector: { ...someText, maxLength: limits.detectorNameLength },
+    detector: { ...nonEmptyString, maxLength: limits.detectorNameLength },
     'threshold?': { ...number, minimum: 0, maximum: 1 },
-    'fields?': someTexts,
-    'separator?': someText,
-    'window?': { ...whole, minimum: 2, maximum: limits.caseBranches },
+    'fields?': nonEmptyStringList,
+    'separator?': nonEmptyString,
+    'window?': { ...integer, minimum: 2, maximum: limits.caseBranches },
   },
   check: ({ safe = 'keep-both' }) => {
     if (safe !== 'keep-both') throw invalidSetting('safe', 'keep-both, because a detector must not block writes')
@@ -33,8 +34,8 @@ export const meaning: RuleKind = kindOfRule({
   judge: () => undefined,
 })
 
-/** Stands in for a rule in the cases that agents raise. It cannot be declared, but a policy can name it. */
-export const raised: Pick<RuleKind, 'name' | 'says' | 'severity' | 'safe' | 'decides' | 'advice'> = {
+/** The pseudo-rule for cases that agents raise. It cannot be declared, but a policy can name it. */
+export const agentRaisedRule: Pick<RuleKind, 'name' | 'says' | 'severity' | 'safe' | 'decides' | 'advice'> = {
   name: 'raised',
   says: 'an agent reported a contradiction',
   severity: 'medium',
@@ -51,7 +52,7 @@ export interface MeaningSettings {
   readonly detector: string
   /** The lowest score that raises a case. */
   readonly threshold: number
-  /** The fields of records that are compared. Undefined stands for all. */
+  /** The record fields that are compared, or undefined for all. */
   readonly fields: readonly string[] | undefined
   /** Keys that are equal up to the first occurrence of this string are about one subject. */
   readonly separator: string | undefined

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { prng, type Prng } from '../../base/prng.ts'
-import { matches, patternOf } from './pattern.ts'
+import { matchesPattern, parsePattern } from './pattern.ts'
 import { sized } from '../../../test/support/random-runs.ts'
 
 function randomPattern(chance: Prng): string {
@@ -22,10 +22,10 @@ test('[M13] a pattern fits exactly what the regular expression of the same lette
     const text = Array.from({ length: chance.below(6) }, () =>
       chance.pick(['a', 'b', 'c', '1', ' ', '.', '-', '\n']),
     ).join('')
-    const pattern = patternOf(source)
+    const pattern = parsePattern(source)
     if (pattern === undefined) throw new Error(`${source} is no pattern`)
     const isFit = new RegExp(source).test(text)
-    expect(matches(pattern, text), `${source} over ${JSON.stringify(text)}`).toBe(isFit)
+    expect(matchesPattern(pattern, text), `${source} over ${JSON.stringify(text)}`).toBe(isFit)
     if (isFit) fits++
   }
   expect(fits).toBeGreaterThan(sized(300, 2_000))
@@ -34,8 +34,8 @@ test('[M13] a pattern fits exactly what the regular expression of the same lette
 
 test('[M13] a pattern that could take exponential time is refused or matched in linear time', () => {
   for (const text of ['(a+)+$', '(a|b)', '\\1', '\\bx', 'a{2,1}', 'a**', '[b-a]', '[', 'a{300}', '(?=a)', '\\']) {
-    expect(patternOf(text), text).toBeUndefined()
+    expect(parsePattern(text), text).toBeUndefined()
   }
-  const evil = patternOf(`^${'a*'.repeat(100)}b$`)
-  expect(evil && matches(evil, 'a'.repeat(4000))).toBe(false)
+  const evil = parsePattern(`^${'a*'.repeat(100)}b$`)
+  expect(evil && matchesPattern(evil, 'a'.repeat(4000))).toBe(false)
 })

@@ -1,7 +1,7 @@
 /**
- * Patterns whose matching time is bounded by the length of the text and of the pattern. They are regular expressions without groups,
- * back references, or alternatives inside a pattern; `a|b` stands for two patterns. All possible states are followed at once
- * (Thompson, Regular Expression Search Algorithm, 1968), so nothing is tried twice.
+ * Patterns whose matching time is bounded by the lengths of the text and the pattern. They are regular expressions
+ * without groups, backreferences or nested alternation; `a|b` stands for two patterns. Matching simulates all NFA
+ * states at once (Thompson, Regular Expression Search Algorithm, 1968), so it never backtracks.
  */
 
 interface Item {
@@ -18,23 +18,23 @@ interface Branch {
 
 type Pattern = readonly Branch[]
 
-/** Items of one branch. `a{3}` counts as three. */
-const mostItems = 256
-/** A character, escape or class, and how often it may come. */
+/** Maximum items in one branch. `a{3}` counts as three. */
+const maxItems = 256
+/** A character, escape or class, with an optional quantifier. */
 const itemSyntax =
   /(\[\^?(?:\\(?:[dDwWsSnt]|\W)|[^\]\\])+\]|\\(?:[dDwWsSnt]|\W)|[^\\()[\]{}*+?|^$])(?:([*+?])|\{(\d{1,3})(,?)(\d{0,3})\})?/y
 
-/** Recently parsed patterns. A rule matches the same few again and again. */
-const parsed = new Map<string, Pattern | undefined>()
-const parsedKept = 64
+/** Cache of parsed patterns. A rule matches the same few repeatedly. */
+const patternCache = new Map<string, Pattern | undefined>()
+const maxCachedPatterns = 64
 
 /** Undefined if the text is not a valid pattern. */
-export function patternOf(text: string): Pattern | undefined {
-  if (!parsed.has(text)) {
-    if (parsed.size >= parsedKept) parsed.clear()
-    parsed.set(text, parse(text))
+export function parsePattern(text: string): Pattern | undefined {
+  if (!patternCache.has(text)) {
+    if (patternCache.size >= maxCachedPatterns) patternCache.clear()
+    patternCache.set(text, parse(text))
   }
-  return parsed.get(text)
+  return patternCache.get(text)
 }
 
 function parse(text: string): Pattern | undefined {
@@ -44,10 +44,10 @@ function parse(text: string): Pattern | undefined {
     if (fromStart) at++
     const items: Item[] = []
     itemSyntax.lastIndex = at
-    for (let found = itemSyntax.exec(text); found !== null; found = itemSyntax.exec(text)) {
+    for (let match = itemSyntax.exec(text); match !== null; match = itemSyntax.exec(text)) {
       at = itemSyntax.lastIndex
-      const added = itemsOf(found)
-      if (added === undefined || items.length + added.length > mostItems) return undefined
+      const added = itemsOf(match)
+      if (added === undefined || items.length + added.length > maxItems) return undefined
       items.push(...added)
     }
     const toEnd = text[at] === '$'
@@ -59,30 +59,30 @@ function parse(text: string): Pattern | undefined {
 }
 
 function itemsOf([, atom = '', sign, from, comma, to]: RegExpExecArray): readonly Item[] | undefined {
-  const fits = fitsOf(atom)
-  let least = sign === '*' || sign === '?' ? 0 : 1
-  let most = sign === '*' || sign === '+' ? Infinity : 1
+  const fits = compileAtom(atom)
+  let min = sign === '*' || sign === '?' ? 0 : 1
+  let max = sign === '*' || sign === '+' ? Infinity : 1
   if (from !== undefined) {
-    least = Number(from)
-    most = comma === '' ? least : to === '' ? Infinity : Number(to)
+    min = Number(from)
+    max = comma === '' ? min : to === '' ? Infinity : Number(to)
   }
-  if (fits === undefined || most < least) return undefined
-  const length = most === Infinity ? least + 1 : most
+  if (fits === undefined || max < min) return undefined
+  const length = max === Infinity ? min + 1 : max
   return Array.from({ length }, (_, at) => ({
     fits,
-    optional: at >= least,
-    repeats: at === least && most === Infinity,
+    optional: at >= min,
+    repeats: at === min && max === Infinity,
   }))
 }
 
 /** Returns a test for a single code unit. It uses a regular expression with the text of this item. */
-function fitsOf(atom: string): Item['fits'] | undefined {
-  const known = new Map<string, boolean>()
+function compileAtom(atom: string): Item['fits'] | undefined {
+  const cache = new Map<string, boolean>()
   try {
     const expression = new RegExp(`^${atom === '.' ? '[^\\n\\r]' : atom}$`)
     return (unit) => {
-      let fits = known.get(unit)
-      if (fits === undefined) known.set(unit, (fits = expression.test(unit)))
+      let fits = cache.get(unit)
+      if (fits === undefined) cache.set(unit, (fits = expression.test(unit)))
       return fits
     }
   } catch {
@@ -91,11 +91,11 @@ function fitsOf(atom: string): Item['fits'] | undefined {
   }
 }
 
-export function matches(pattern: Pattern, text: string): boolean {
-  return pattern.some((branch) => fitsBranch(branch, text))
+export function matchesPattern(pattern: Pattern, text: string): boolean {
+  return pattern.some((branch) => matchesBranch(branch, text))
 }
 
-function fitsBranch({ items, fromStart, toEnd }: Branch, text: string): boolean {
+function matchesBranch({ items, fromStart, toEnd }: Branch, text: string): boolean {
   const last = items.length
   let states = new Uint8Array(last + 1)
   const enter = (into: Uint8Array, at: number): void => {

@@ -1,24 +1,24 @@
-/** An entry refers to another one that does not exist. */
+/** The `reference` rule: an entry refers to another that does not exist. */
 import { limits } from '../../base/limits.ts'
-import { text } from '../../base/schema.ts'
+import { string } from '../../base/schema.ts'
 import { none } from '../../base/short-lists.ts'
 import type { Value } from '../../base/value.ts'
 import { fieldValues, isUserKey, partWithFields, partsWithValue, valueExcerpt, witnessOf } from './invariant.ts'
-import { kindOfInvariant, type RuleKind } from './rule.ts'
-import { someText } from './settings.ts'
+import { defineInvariant, type RuleKind } from './rule.ts'
+import { nonEmptyString } from './settings.ts'
 
-export const reference: RuleKind = kindOfInvariant({
+export const reference: RuleKind = defineInvariant({
   name: 'reference',
   says: 'an entry refers to one that does not exist',
   severity: 'high',
   advice: 'Restore the parent, move the child, or delete the child too.',
   settings: {
-    field: someText,
-    to: { ...text, description: 'The prefix of the keys that are referred to.' },
+    field: nonEmptyString,
+    to: { ...string, description: 'The prefix of the keys that are referred to.' },
   },
   invariant: ({ prefix, settings }) => {
     const { field, to } = settings as { readonly field: string; readonly to: string }
-    // A name that is cut is still too long to be a key.
+    // A truncated name is still too long to be a valid key.
     const parentOf = (name: Value): string | undefined =>
       typeof name === 'string' ? (to + name).slice(0, limits.keyBytes + 1).toWellFormed() : undefined
     return {
@@ -40,7 +40,7 @@ export const reference: RuleKind = kindOfInvariant({
         const witnesses = partsWithValue(entry, parent, state)
           .flatMap((part) => fieldValues(entry, part, field, 'shown'))
           .filter(({ value }) => parentOf(value) === parent)
-          .map((found) => witnessOf(child, found))
+          .map((fieldValue) => witnessOf(child, fieldValue))
         if (witnesses.length === 0) return undefined
         return {
           degree: witnesses.length,

@@ -3,7 +3,7 @@ import { decodeDelta } from '../../crdt/delta.ts'
 import { pathOf } from '../../crdt/merge-cell.ts'
 import { record } from '../../crdt/types/record.ts'
 import { begin, set } from '../../../test/support/conflicts/conflicts.test-kit.ts'
-import { rivalValuesOf } from './rival-values.ts'
+import { readConcurrentValues } from './rival-values.ts'
 import type { SpaceView } from './space-view.ts'
 
 test('the earlier writes behind a value are found without reading unrelated writes', () => {
@@ -22,7 +22,7 @@ test('the earlier writes behind a value are found without reading unrelated writ
       return entry && decodeDelta(origin, seq, entry.body)
     },
   } as unknown as SpaceView
-  const rivals = rivalValuesOf(view, { key: 't', type: record.id, path: pathOf(['status']) })
+  const rivals = readConcurrentValues(view, { key: 't', type: record.id, path: pathOf(['status']) })
   expect(new Set(rivals.map((rival) => rival.earlier()?.length))).toEqual(new Set([0, 1]))
   expect(reads).toBeLessThan(10)
 })

@@ -1,6 +1,6 @@
 /**
- * The concurrent values in a disputed cell, read once this node has all sides of a conflict. Two writers may have come to the same value in
- * the end, or one of them may only lag behind. Then nothing is left to decide.
+ * The concurrent values in a disputed cell, read once this node has all sides of a conflict. The writers may have
+ * converged on the same value, or one may merely lag behind the other, in which case nothing is left to decide.
  */
 import { equalBytes } from '../../base/bytes.ts'
 import type { Dot } from '../../crdt/dot.ts'
@@ -13,22 +13,26 @@ interface WrittenValue extends Timed {
   readonly value: Uint8Array
 }
 
-export interface RivalValue extends WrittenValue {
+export interface ConcurrentValue extends WrittenValue {
   /** Earlier writes that led to this value and to no other, the newest first. Undefined if the log no longer has them. */
   earlier(): readonly WrittenValue[] | undefined
 }
 
-/** More concurrent values than this are not checked, because they hardly ever agree. A guess. */
-const mostRivals = 8
-/** Earlier writes that are followed back for each value. A guess. */
-const mostSteps = 64
+/** Cells with more concurrent values are not checked, because they hardly ever agree. Untuned. */
+const maxConcurrentValues = 8
+/** Maximum earlier writes that are traced for each value. Untuned. */
+const maxLineageSteps = 64
 
 /**
- * Returns none for a single value. Its writer had received the others, but may not have looked at them, so it proves no agreement.
+ * Returns the concurrent values of a cell, or none if it has a single value. That value's writer had received the
+ * others but may not have read them, so it proves no agreement.
  */
-export function rivalValuesOf(space: SpaceView, target: Disputed & { readonly path: string }): readonly RivalValue[] {
+export function readConcurrentValues(
+  space: SpaceView,
+  target: Disputed & { readonly path: string },
+): readonly ConcurrentValue[] {
   const live = space.entry(target.key).cells(target.type).get(target.path)
-  if (live.length < 2 || live.length > mostRivals) return []
+  if (live.length < 2 || live.length > maxConcurrentValues) return []
   let ownSteps: readonly (readonly WrittenValue[] | undefined)[] | undefined
   return Array.from(live, ({ origin, seq, time, value }, at) => ({
     origin,
@@ -52,9 +56,11 @@ function lineageOf(space: SpaceView, { key, type, path }: Disputed, value: Dot):
   const steps: WrittenValue[] = []
   const over: string[] = []
   let dot: Dot | undefined = value
-  while (dot !== undefined && steps.length <= mostSteps) {
+  while (dot !== undefined && steps.length <= maxLineageSteps) {
     const delta = space.delta(dot)
-    const write = delta?.writes.find((one) => one.key === key && one.type === type && one.path === path)
+    const write = delta?.writes.find(
+      (candidate) => candidate.key === key && candidate.type === type && candidate.path === path,
+    )
     if (delta === undefined || write?.value === undefined) break
     steps.push({ ...plainDot(dot), time: delta.time, value: write.value })
     over.push(...write.supersedes.map(dotName))
@@ -65,8 +71,8 @@ function lineageOf(space: SpaceView, { key, type, path }: Disputed, value: Dot):
 }
 
 /**
- * Cuts each lineage where it meets another: both writers had seen what came before. If one lineage is not known far enough back, no
- * result is certain.
+ * Truncates each lineage where it joins another, since both writers had seen everything before that point. If any
+ * lineage is not known far enough back, all results are undefined.
  */
 function withoutShared(lineages: readonly Lineage[]): readonly (readonly WrittenValue[] | undefined)[] {
   const own = lineages.map(({ steps, over, isWhole }, at) => {
@@ -78,7 +84,7 @@ function withoutShared(lineages: readonly Lineage[]): readonly (readonly Written
   return own.includes(undefined) ? own.map(() => undefined) : own
 }
 
-export function areEqual(rivals: readonly RivalValue[]): boolean {
-  const [first] = rivals
-  return first !== undefined && rivals.every(({ value }) => equalBytes(value, first.value))
+export function areValuesEqual(values: readonly ConcurrentValue[]): boolean {
+  const [first] = values
+  return first !== undefined && values.every(({ value }) => equalBytes(value, first.value))
 }

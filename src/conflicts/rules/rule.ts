@@ -1,9 +1,11 @@
 /**
- * What every kind of rule provides. For each delta it says which things the delta touches, and for two concurrent touches of one thing
- * whether both can stand. A new kind is one file in `rules/` and one line in its table.
+ * The interface of a conflict rule. For each delta, a rule reports what the delta touches, and for two concurrent
+ * touches of the same bucket it decides whether they conflict. A new kind of rule is one file in `rules/` and one line
+ * in its table.
  *
- * A rule is pure. Where possible it judges deltas and not cells: every node with the same two deltas then reaches the same verdict, in
- * whatever order it received others. A custom rule also reads current values. Invariants are judged on the state: see `invariant.ts`.
+ * Rules are pure. Where possible they evaluate deltas rather than cells, so every node with the same two deltas reaches
+ * the same verdict, in whatever order it received the others. A custom rule also reads current values. Invariants are
+ * evaluated on the state; see `invariant.ts`.
  */
 import type { Value } from '../../base/value.ts'
 import type { Path, TypeId } from '../../crdt/merge-cell.ts'
@@ -14,10 +16,10 @@ import type { Invariant } from './invariant.ts'
 import type { Meeting } from './custom.ts'
 import type { SchemaFields } from '../../base/schema.ts'
 import type { RuleSettings } from './settings.ts'
-import type { RivalValue } from './rival-values.ts'
+import type { ConcurrentValue } from './rival-values.ts'
 
 export type Severity = 'low' | 'medium' | 'high' | 'critical'
-/** What applies to the values until somebody has decided. */
+/** How the values are treated until the conflict is decided. */
 export type SafeOutcome = 'keep-both' | 'hold' | 'keep-last'
 /** The kind of agent that should decide. Only `person` is enforced. */
 export type Decider = 'anyone' | 'agent' | 'person'
@@ -26,9 +28,9 @@ export const severities: readonly Severity[] = ['low', 'medium', 'high', 'critic
 export const safeOutcomes: readonly SafeOutcome[] = ['keep-both', 'hold', 'keep-last']
 export const deciders: readonly Decider[] = ['anyone', 'agent', 'person']
 
-/** What one delta did to one thing that a rule watches. */
+/** What one delta did to one item that a rule watches. */
 export interface Touch {
-  /** Names the thing that was touched. Only touches in the same bucket are compared. */
+  /** Identifies the touched item. Only touches in the same bucket are compared. */
   readonly bucket: string
   readonly act: 'put' | 'drop' | 'delete'
   readonly key: string
@@ -55,14 +57,14 @@ export function byTime(a: Timed, b: Timed): number {
 }
 
 /** A touch with the dot, time and agent of its delta: one side of a possible conflict. */
-export interface Rival extends Timed {
+export interface ConcurrentWrite extends Timed {
   readonly agent: string
   readonly touch: Touch
 }
 
 /** A rule's finding that two touches contradict each other. */
 export interface RuleVerdict {
-  /** Names the disputed thing. All rivals with the same subject belong to one conflict. */
+  /** Identifies what is disputed. All concurrent writes with the same subject belong to one conflict. */
   readonly subject: readonly Value[]
   /** The only cell or entry that a decision has to write, if there is one. */
   readonly target?: Disputed
@@ -78,11 +80,11 @@ export interface Disputed {
 /** Current values, for rules about several cells together. */
 export interface Values {
   entry(key: string): Entry
-  /** Calls the custom function of a rule for some meetings. Undefined stands for a missing answer. */
-  custom?(rule: ConflictRule, meetings: () => readonly (Meeting | undefined)[]): readonly (boolean | undefined)[]
+  /** Calls a rule's custom function for a batch of candidates. A result is undefined if it could not be obtained. */
+  custom?(rule: ConflictRule, getCandidates: () => readonly (Meeting | undefined)[]): readonly (boolean | undefined)[]
 }
 
-/** The statement in a write that its writer had read an entry, and up to which writes. */
+/** A write's declaration that its writer had read an entry, and up to which version. */
 interface StatedReading {
   readonly touch: Touch
   readonly key: string
@@ -108,14 +110,14 @@ export function isExcepted({ except }: Pick<ConflictRule, 'except'>, key: string
 }
 
 /**
- * Touches of sorts 1 and 2 are only compared with the other sort, and those of sort 0 with any. Without a sort, a touch is evidence, and
- * is compared with none.
+ * Selects which touches are compared. Sorts 1 and 2 are never compared with their own sort, and sort 0 is compared with
+ * any. A touch without a sort is only evidence and is never compared.
  */
 export type Sort = 0 | 1 | 2 | undefined
 
 export interface RuleKind {
   readonly name: string
-  /** Raise the version when verdicts change. A node with a lower version does not evaluate the rule. */
+  /** Increment this when the rule's verdicts change. A node with a lower version does not evaluate the rule. */
   readonly version: number
   /** What rules of this kind find, in one line. */
   readonly says: string
@@ -124,16 +126,16 @@ export interface RuleKind {
   readonly decides: Decider
   /** What to do about such a conflict, in one line. */
   readonly advice: string
-  /** The branches may have had effects outside of Skein, which a changed value does not undo. */
+  /** The branches may have had external effects, which changing a value does not undo. */
   readonly actsOutside?: true
   /** Rules of this kind compare only concurrent changes of one entry, and make one case for each entry. */
   readonly isPerEntry?: true
   /**
-   * Closes a case before all of its sides are overwritten. `values-conflict`: it lasts while the rule objects to two live
-   * values of the entry. `sides-live`: it lasts while two of its branches have live values.
+   * Lets a case close before all of its sides are overwritten. With `values-conflict`, it lasts while the rule objects
+   * to two live values of the entry. With `sides-live`, it lasts while two of its branches have live values.
    */
   readonly lastsWhile?: 'values-conflict' | 'sides-live'
-  /** Rules of this kind judge current values, not only the two deltas. */
+  /** Rules of this kind evaluate current values, not only the two deltas. */
   readonly looksAtValues?: true
   /** The settings of this kind, beside those that every rule has. */
   readonly settings: SchemaFields
@@ -145,37 +147,37 @@ export interface RuleKind {
   /** The default is sort 0 for every touch. */
   sort?(touch: Touch): Sort
   /**
-   * The entries that the writer says it had read. Only the node where it wrote checks them, because that node may already have had newer
-   * changes.
+   * Returns the entries that the writer declares it had read. Only the node that accepted the write checks them,
+   * because that node may already have had newer changes.
    */
   readings?(edits: Edits, rule: ConflictRule): readonly StatedReading[]
-  /** Judges two concurrent touches in one bucket. The order of the two does not matter. */
-  judge(a: Rival, b: Rival, rule: ConflictRule, values: Values): RuleVerdict | undefined
+  /** Evaluates two concurrent touches in one bucket. Must be symmetric. */
+  judge(a: ConcurrentWrite, b: ConcurrentWrite, rule: ConflictRule, values: Values): RuleVerdict | undefined
   /**
-   * Judges a write with `basedOn` against an earlier change to the entry that its writer had not seen. Provided if the
-   * later delta can build on the earlier one, which a concurrent delta cannot. `judge` is called as well.
+   * Evaluates a write with `basedOn` against an earlier change to the entry that its writer had not seen. Provide this
+   * if the later delta can build on the earlier one, which a concurrent delta cannot. `judge` is called as well.
    */
   readonly judgeSuccessive?: (earlier: Edits, later: Edits, key: string) => RuleVerdict | undefined
-  /** Judges many touches against one. Provided if a single call is expensive. */
+  /** Evaluates many touches against one. Provide this if individual calls are expensive. */
   judgeAll?(
-    others: readonly Rival[],
-    own: Rival,
+    others: readonly ConcurrentWrite[],
+    own: ConcurrentWrite,
     rule: ConflictRule,
     values: Values,
   ): readonly (RuleVerdict | undefined)[]
   /** Whether the values in the disputed cell agree after all, so that nothing is left to decide. */
-  agree?(rivals: readonly RivalValue[], rule: ConflictRule): boolean
+  agree?(values: readonly ConcurrentValue[], rule: ConflictRule): boolean
 }
 
-/** What most kinds have in common. */
-const usual = { version: 1, safe: 'keep-both', decides: 'agent', settings: {} } as const
+/** Defaults shared by most kinds. */
+const ruleDefaults = { version: 1, safe: 'keep-both', decides: 'agent', settings: {} } as const
 
-export function kindOfRule(kind: Omit<RuleKind, keyof typeof usual> & Partial<RuleKind>): RuleKind {
-  return { ...usual, ...kind }
+export function defineRule(kind: Omit<RuleKind, keyof typeof ruleDefaults> & Partial<RuleKind>): RuleKind {
+  return { ...ruleDefaults, ...kind }
 }
 
-export function kindOfInvariant(
-  kind: Omit<Parameters<typeof kindOfRule>[0], 'touches' | 'judge'> & Pick<Required<RuleKind>, 'invariant'>,
+export function defineInvariant(
+  kind: Omit<Parameters<typeof defineRule>[0], 'touches' | 'judge'> & Pick<Required<RuleKind>, 'invariant'>,
 ): RuleKind {
-  return kindOfRule({ ...kind, touches: () => [], judge: () => undefined })
+  return defineRule({ ...kind, touches: () => [], judge: () => undefined })
 }

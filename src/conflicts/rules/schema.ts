@@ -1,18 +1,18 @@
 /**
- * A record violates its schema. Each write may have been valid alone: one set the task to done, the other removed the
- * receipt. The index lists only the invalid records.
+ * The `schema` rule: a record violates its schema. Each write may have been valid on its own, as when one marks a task
+ * as done and the other removes the receipt. The index lists only the invalid records.
  */
 import { jsonValue } from '../../base/schema.ts'
 import { none } from '../../base/short-lists.ts'
 import { isObject, type Value } from '../../base/value.ts'
 import type { Entry } from '../../crdt/change.ts'
 import { record } from '../../crdt/types/record.ts'
-import { namesIn } from './edits.ts'
+import { fieldNamesOf } from './edits.ts'
 import { isUserKey } from './invariant.ts'
-import { kindOfInvariant, type RuleKind } from './rule.ts'
-import { checkShape, fitsShape, type KnownField } from './shape.ts'
+import { defineInvariant, type RuleKind } from './rule.ts'
+import { checkShape, matchesShape, type KnownField } from './shape.ts'
 
-export const schema: RuleKind = kindOfInvariant({
+export const schema: RuleKind = defineInvariant({
   name: 'schema',
   says: 'a record breaks its schema',
   severity: 'high',
@@ -25,7 +25,7 @@ export const schema: RuleKind = kindOfInvariant({
     const isInvalid = (entry: Entry): boolean => {
       if (!entry.types().includes(record.id)) return false
       const fields = record.read(entry.cells(record.id)).value
-      return fitsShape(shape, (name) => fieldAt(fields, name)) === false
+      return matchesShape(shape, (name) => fieldAt(fields, name)) === false
     }
     return {
       prefix,
@@ -44,7 +44,7 @@ export const schema: RuleKind = kindOfInvariant({
           witnesses: () => {
             const cells = state.entry(key).cells(record.id)
             const all = Array.from(cells.all(), ([path, siblings]) => ({ key, type: record.id, path, siblings }))
-            const named = all.filter(({ path }) => names.has(namesIn(path)[0]))
+            const named = all.filter(({ path }) => names.has(fieldNamesOf(path)[0]))
             return named.length > 0 ? named : all
           },
         }

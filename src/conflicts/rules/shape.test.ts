@@ -2,7 +2,7 @@ import { Ajv } from 'ajv'
 import { expect, test } from 'vitest'
 import { prng, type Prng } from '../../base/prng.ts'
 import type { Value } from '../../base/value.ts'
-import { checkShape, fitsShape, type KnownField } from './shape.ts'
+import { checkShape, matchesShape, type KnownField } from './shape.ts'
 import { sized } from '../../../test/support/random-runs.ts'
 
 const names = ['a', 'b', 'c']
@@ -45,7 +45,7 @@ test('[M13] a shape means what JSON Schema means by it', () => {
     // It knows the word by its older name.
     const older = JSON.parse(JSON.stringify(shape).replaceAll('dependentRequired', 'dependencies')) as object
     const isRight = ajv.validate(older, object)
-    expect(fitsShape(shape, known), JSON.stringify([shape, object])).toBe(isRight)
+    expect(matchesShape(shape, known), JSON.stringify([shape, object])).toBe(isRight)
     if (isRight) right++
   }
   expect(right).toBeGreaterThan(sized(10, 75))
@@ -61,7 +61,7 @@ test('[M13] an incomplete record has a verdict only if every completion has the 
     for (const name of names) {
       object[name] = chance.chance(0.4) ? undefined : chance.chance(0.3) ? 'gone' : { value: chance.pick(values) }
     }
-    const verdict = fitsShape(shape, (name) => object[name])
+    const verdict = matchesShape(shape, (name) => object[name])
     if (verdict === undefined) continue
     told++
     for (let completion = 0; completion < 10; completion++) {
@@ -69,7 +69,7 @@ test('[M13] an incomplete record has a verdict only if every completion has the 
         name,
         object[name] ?? (chance.chance(0.3) ? 'gone' : { value: chance.pick(values) }),
       ])
-      expect(fitsShape(shape, (name) => new Map(whole).get(name))).toBe(verdict)
+      expect(matchesShape(shape, (name) => new Map(whole).get(name))).toBe(verdict)
     }
   }
   expect(told).toBeGreaterThan(100)

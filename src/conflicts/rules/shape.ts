@@ -1,15 +1,15 @@
 /**
- * The required shape of a record, in terms of JSON Schema. It is data, so it is replicated with the rules and means the same on every
- * node. It is checked against partial knowledge of a record: some fields have a known value, some are known to be absent, and the rest
- * is unknown. So there are three verdicts: valid, broken whatever the unknown fields hold, or undecided (Kleene, On Notation for
- * Ordinal Numbers, 1938).
+ * The required shape of a record, as a subset of JSON Schema. Being data, it replicates with the rules and means the
+ * same on every node. It is checked against partial knowledge of a record: some fields have a known value, some are
+ * known to be absent, and the rest are unknown. Evaluation therefore uses three-valued logic: valid, invalid whatever
+ * the unknown fields hold, or undecided (Kleene, On Notation for Ordinal Numbers, 1938).
  */
 import { equalBytes } from '../../base/bytes.ts'
 import { encodeValue } from '../../base/msgpack.ts'
 import { isObject, type Value } from '../../base/value.ts'
-import { matches, patternOf } from './pattern.ts'
-import { check, jsonValue, listOf, number, object, oneOf, text } from '../../base/schema.ts'
-import { invalidSetting, someTexts } from './settings.ts'
+import { matchesPattern, parsePattern } from './pattern.ts'
+import { check, jsonValue, listOf, number, object, oneOf, string } from '../../base/schema.ts'
+import { invalidSetting, nonEmptyStringList } from './settings.ts'
 
 /** Undefined means undecided. */
 type Verdict3 = boolean | undefined
@@ -21,7 +21,7 @@ type KnownFields = (name: string) => KnownField
 
 type Shape = { readonly [word: string]: Value }
 
-const recordWords = [
+const recordKeywords = [
   'required',
   'properties',
   'dependentRequired',
@@ -33,28 +33,28 @@ const recordWords = [
   'anyOf',
   'oneOf',
 ]
-const deepest = 8
-/** Longer texts are not matched against a pattern. A guess: names and ids are shorter. */
-const patternUnits = 4096
+const maxDepth = 8
+/** Longer strings are not matched against a pattern. Names and ids are shorter. Untuned. */
+const maxPatternInputLength = 4096
 
 const fieldShape = object({
   'type?': oneOf(['null', 'boolean', 'integer', 'number', 'string', 'array', 'object']),
   'const?': jsonValue,
   'enum?': { ...listOf(jsonValue), minItems: 1 },
-  'pattern?': text,
+  'pattern?': string,
   'minLength?': number,
   'maxLength?': number,
   'minimum?': number,
   'maximum?': number,
 })
 
-/** Checks a shape, which comes from outside, and returns the fields that it names. Throws `invalid_argument`. */
-export function checkShape(given: Value | undefined, depth: number = 0): readonly string[] {
-  if (!isObject(given) || depth > deepest) throw invalidSetting('schema', `an object, at most ${deepest} deep`)
+/** Validates an untrusted shape and returns the fields that it names. Throws `invalid_argument`. */
+export function checkShape(shape: Value | undefined, depth: number = 0): readonly string[] {
+  if (!isObject(shape) || depth > maxDepth) throw invalidSetting('schema', `an object, at most ${maxDepth} deep`)
   const names: string[] = []
-  for (const [word, value] of Object.entries(given)) {
-    const at = `schema.${word}`
-    switch (word) {
+  for (const [keyword, value] of Object.entries(shape)) {
+    const at = `schema.${keyword}`
+    switch (keyword) {
       case 'required':
         names.push(...fieldNames(value, at))
         break
@@ -77,57 +77,60 @@ export function checkShape(given: Value | undefined, depth: number = 0): readonl
       case 'anyOf':
       case 'oneOf':
         if (!Array.isArray(value) || value.length === 0) throw invalidSetting(at, 'an array of shapes')
-        for (const one of value as readonly Value[]) names.push(...checkShape(one, depth + 1))
+        for (const subshape of value as readonly Value[]) names.push(...checkShape(subshape, depth + 1))
         break
       default:
-        throw invalidSetting(at, `one of ${recordWords.join(', ')}`)
+        throw invalidSetting(at, `one of ${recordKeywords.join(', ')}`)
     }
   }
   return [...new Set(names)]
 }
 
-function fieldNames(given: Value, at: string): readonly string[] {
-  check(someTexts, given, at)
-  return given as readonly string[]
+function fieldNames(value: Value, at: string): readonly string[] {
+  check(nonEmptyStringList, value, at)
+  return value as readonly string[]
 }
 
 function checkField(at: string, field: Value): void {
   check(fieldShape, field, at)
   const { pattern = '' } = field as { readonly pattern?: string }
-  if (patternOf(pattern) === undefined) throw invalidSetting(`${at}.pattern`, 'a regular expression without groups')
+  if (parsePattern(pattern) === undefined) throw invalidSetting(`${at}.pattern`, 'a regular expression without groups')
 }
 
-export function fitsShape(shape: Value, fields: KnownFields): Verdict3 {
-  return all(Object.entries(shape as Shape).map(([word, value]) => fitsWord(shape as Shape, word, value, fields)))
+export function matchesShape(shape: Value, fields: KnownFields): Verdict3 {
+  return all(
+    Object.entries(shape as Shape).map(([keyword, value]) => matchesKeyword(shape as Shape, keyword, value, fields)),
+  )
 }
 
-function fitsWord(shape: Shape, word: string, value: Value, fields: KnownFields): Verdict3 {
-  const verdicts = (): Verdict3[] => (value as readonly Value[]).map((one) => fitsShape(one, fields))
-  const areThere = (names: Value): Verdict3 => all((names as readonly string[]).map((name) => isThere(fields(name))))
-  switch (word) {
+function matchesKeyword(shape: Shape, keyword: string, value: Value, fields: KnownFields): Verdict3 {
+  const verdicts = (): Verdict3[] => (value as readonly Value[]).map((subshape) => matchesShape(subshape, fields))
+  const arePresent = (names: Value): Verdict3 =>
+    all((names as readonly string[]).map((name) => isPresent(fields(name))))
+  switch (keyword) {
     case 'required':
-      return areThere(value)
+      return arePresent(value)
     case 'properties':
-      return all(Object.entries(value as Shape).map(([name, field]) => fitsField(field as Shape, fields(name))))
+      return all(Object.entries(value as Shape).map(([name, field]) => matchesField(field as Shape, fields(name))))
     case 'dependentRequired':
       return all(
-        Object.entries(value as Shape).map(([name, others]) => any([not(isThere(fields(name))), areThere(others)])),
+        Object.entries(value as Shape).map(([name, others]) => any([not(isPresent(fields(name))), arePresent(others)])),
       )
     case 'if': {
-      const isIf = fitsShape(value, fields)
-      const isThen = any([not(isIf), fitsShape(shape['then'] ?? {}, fields)])
-      return all([isThen, any([isIf, fitsShape(shape['else'] ?? {}, fields)])])
+      const isIf = matchesShape(value, fields)
+      const isThen = any([not(isIf), matchesShape(shape['then'] ?? {}, fields)])
+      return all([isThen, any([isIf, matchesShape(shape['else'] ?? {}, fields)])])
     }
     case 'not':
-      return not(fitsShape(value, fields))
+      return not(matchesShape(value, fields))
     case 'allOf':
       return all(verdicts())
     case 'anyOf':
       return any(verdicts())
     case 'oneOf': {
-      const found = verdicts()
-      if (found.filter((one) => one === true).length > 1) return false
-      return found.includes(undefined) ? undefined : found.includes(true)
+      const results = verdicts()
+      if (results.filter((result) => result === true).length > 1) return false
+      return results.includes(undefined) ? undefined : results.includes(true)
     }
     default:
       // `then` and `else` belong to their `if`.
@@ -135,8 +138,8 @@ function fitsWord(shape: Shape, word: string, value: Value, fields: KnownFields)
   }
 }
 
-function isThere(known: KnownField): Verdict3 {
-  return known === undefined ? undefined : known !== 'gone'
+function isPresent(field: KnownField): Verdict3 {
+  return field === undefined ? undefined : field !== 'gone'
 }
 
 function all(verdicts: readonly Verdict3[]): Verdict3 {
@@ -152,35 +155,36 @@ function not(verdict: Verdict3): Verdict3 {
   return verdict === undefined ? undefined : !verdict
 }
 
-function fitsField(field: Shape, known: KnownField): Verdict3 {
-  if (known === undefined) return undefined
+function matchesField(field: Shape, actual: KnownField): Verdict3 {
+  if (actual === undefined) return undefined
   return (
-    known === 'gone' || all(Object.entries(field).map(([word, wanted]) => fitsFieldWord(word, wanted, known.value)))
+    actual === 'gone' ||
+    all(Object.entries(field).map(([keyword, expected]) => matchesFieldKeyword(keyword, expected, actual.value)))
   )
 }
 
-function fitsFieldWord(word: string, wanted: Value, value: Value): Verdict3 {
-  switch (word) {
+function matchesFieldKeyword(keyword: string, expected: Value, value: Value): Verdict3 {
+  switch (keyword) {
     case 'type':
-      return wanted === typeOfValue(value) || (wanted === 'number' && typeof value === 'number')
+      return expected === typeOfValue(value) || (expected === 'number' && typeof value === 'number')
     case 'const':
-      return isSame(wanted, value)
+      return isSame(expected, value)
     case 'enum':
-      return (wanted as readonly Value[]).some((one) => isSame(one, value))
+      return (expected as readonly Value[]).some((option) => isSame(option, value))
     case 'pattern': {
       if (typeof value !== 'string') return true
-      if (value.length > patternUnits) return undefined
-      const pattern = patternOf(wanted as string)
-      return pattern && matches(pattern, value)
+      if (value.length > maxPatternInputLength) return undefined
+      const pattern = parsePattern(expected as string)
+      return pattern && matchesPattern(pattern, value)
     }
     case 'minLength':
-      return typeof value !== 'string' || value.length >= (wanted as number)
+      return typeof value !== 'string' || value.length >= (expected as number)
     case 'maxLength':
-      return typeof value !== 'string' || value.length <= (wanted as number)
+      return typeof value !== 'string' || value.length <= (expected as number)
     case 'minimum':
-      return typeof value !== 'number' || value >= (wanted as number)
+      return typeof value !== 'number' || value >= (expected as number)
     default:
-      return typeof value !== 'number' || value <= (wanted as number)
+      return typeof value !== 'number' || value <= (expected as number)
   }
 }
 

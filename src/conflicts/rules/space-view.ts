@@ -1,4 +1,4 @@
-/** A space as the finder reads it: current values, and the deltas in its logs. */
+/** The read-only view of a space that conflict detection uses: current values, and the deltas in its logs. */
 import { decodeDelta, type Delta } from '../../crdt/delta.ts'
 import { covers, type Dot, type OriginId, type Seen } from '../../crdt/dot.ts'
 import type { Space } from '../../replica/space.ts'
@@ -10,19 +10,19 @@ export type Unseen = readonly [origin: OriginId, from: number]
 export interface SpaceView extends Values {
   /** The id of the space, the same on every node. */
   readonly id: string
-  /** What an origin had seen of others at its last delta, and what it had not seen. */
+  /** Returns the causal context of an origin at its last delta. `unseen` returns what that context does not cover. */
   seen(origin: OriginId): Seen
   /** What an origin had seen of another one at its first delta, or later. */
   seenEarly(origin: OriginId, other: OriginId): number
   unseen(origin: OriginId): readonly Unseen[]
-  /** The last sequence that is here, and the first that the log still contains. */
+  /** `head` is the last sequence number applied here, and `floor` the first that the log still contains. */
   head(origin: OriginId): number
   floor(origin: OriginId): number
   delta(dot: Dot): Delta | undefined
   body(dot: Dot): Uint8Array | undefined
   /** The origins that wrote most recently, the latest first. */
   recentOrigins(count: number): readonly OriginId[]
-  /** The position of a delta in the order in which this node applied them. Undefined if it has left the log. */
+  /** Returns a delta's position in this node's apply order, or undefined if it has been pruned from the log. */
   place(dot: Dot): number | undefined
 }
 
@@ -51,7 +51,10 @@ export function deltaAt(space: Space, dot: Dot): Delta | undefined {
   return body && decodeDelta(dot.origin, dot.seq, body)
 }
 
-/** A delta with all its writes. Undefined if it was purged: then its remains have a clear. Others may only lack a part of their context. */
+/**
+ * Returns the encoded delta with all its writes, or undefined if it was purged, which shows as a clear in what remains
+ * of it. Other trimmed deltas may only be missing part of their context.
+ */
 function bodyAt(space: Space, { origin, seq }: Dot): Uint8Array | undefined {
   const row = space.logs.get(origin)?.remains(seq)
   return row?.isPurged === true && decodeDelta(origin, seq, row.body).clears.length > 0 ? undefined : row?.body
@@ -63,23 +66,27 @@ export function hadSeen(writer: Dot, context: Seen, dot: Dot): boolean {
 }
 
 /**
- * Up to which sequence the writer of a delta had seen another origin. A delta only names what is new to its writer, so the log is read
- * backwards to the last mention. If there is none as far as the log reaches, and none after the delta, the writer knew as much as now. If there is one
- * after it, the writer knew as much as at its first delta.
+ * Returns the highest sequence number of another origin that the writer of a delta had seen. A delta names only what is
+ * new to its writer, so the log is read backwards to the last mention of that origin. If the log has no mention before
+ * or after the delta, the writer had seen as much as it has now. If there is one only after it, the writer had seen as
+ * much as at its first delta.
  */
 export function sawUpTo(space: SpaceView, dot: Dot, other: OriginId): number {
   if (other === dot.origin) return dot.seq - 1
   let runs = runsByView.get(space)
-  if (runs === undefined || runs.size > runsKept) runsByView.set(space, (runs = new Map<string, KnowledgeRun>()))
+  if (runs === undefined || runs.size > maxCachedRuns) runsByView.set(space, (runs = new Map<string, KnowledgeRun>()))
   const name = dot.origin + other
-  const known = runs.get(name)
-  if (known !== undefined && known.from <= dot.seq && dot.seq <= known.to) return known.saw
-  const run = runEndingAt(space, dot, other, known)
+  const cached = runs.get(name)
+  if (cached !== undefined && cached.from <= dot.seq && dot.seq <= cached.to) return cached.saw
+  const run = runEndingAt(space, dot, other, cached)
   runs.set(name, run)
   return run.saw
 }
 
-/** Consecutive deltas of one origin whose writer had seen the same of another. All deltas of a partition are one run. */
+/**
+ * Consecutive deltas of one origin whose writer had seen the same prefix of another origin. All deltas written during a
+ * partition form one run.
+ */
 interface KnowledgeRun {
   readonly from: number
   readonly to: number
@@ -88,19 +95,19 @@ interface KnowledgeRun {
 
 /** The last run that was read for each pair of origins, so that many cases after a partition read the log once. */
 const runsByView = new WeakMap<SpaceView, Map<string, KnowledgeRun>>()
-const runsKept = 1024
+const maxCachedRuns = 1024
 
 function runEndingAt(
   space: SpaceView,
   { origin, seq }: Dot,
   other: OriginId,
-  known: KnowledgeRun | undefined,
+  cached: KnowledgeRun | undefined,
 ): KnowledgeRun {
   const mentionIn = (at: number): Dot | undefined =>
     space.delta({ origin, seq: at })?.context.find((dot) => dot.origin === other)
   const floor = space.floor(origin)
   for (let at = seq; at >= floor; at--) {
-    if (at === known?.to) return { ...known, to: seq }
+    if (at === cached?.to) return { ...cached, to: seq }
     const mention = mentionIn(at)
     if (mention !== undefined) return { from: at, to: seq, saw: mention.seq }
   }

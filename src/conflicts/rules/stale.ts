@@ -1,20 +1,21 @@
 /**
- * A write names the versions of other entries that it was based on, and one of them has changed without its writer knowing. The record
- * has a field with the version of each entry that was read: `{ basedOn: { 'plan-1': version } }`. An agent thinks for a minute, and its
- * node receives changes meanwhile, so it is not enough that the node knew of them.
+ * The `stale` rule: a write names the versions of other entries on which it was based, and one of them changed without
+ * the writer's knowledge. The record has a field with the version of each entry that was read: `{ basedOn: { 'plan-1':
+ * version } }`. An agent may think for a minute while its node receives changes, so it is not enough that the node had
+ * seen them.
  */
-import { valueIn } from '../../base/msgpack.ts'
+import { tryDecodeValue } from '../../base/msgpack.ts'
 import { dotsOf } from '../../crdt/version.ts'
 import { deletionOf, putsInMap, touchOf } from './edits.ts'
-import { kindOfRule, type Rival, type RuleKind, type RuleVerdict } from './rule.ts'
-import { someText } from './settings.ts'
+import { defineRule, type ConcurrentWrite, type RuleKind, type RuleVerdict } from './rule.ts'
+import { nonEmptyString } from './settings.ts'
 
-export const stale: RuleKind = kindOfRule({
+export const stale: RuleKind = defineRule({
   name: 'stale',
   says: 'what a write was based on changed at the same time',
   severity: 'medium',
   advice: 'Check whether the decision would be the same with what is known now. If not, make it again.',
-  settings: { field: someText },
+  settings: { field: nonEmptyString },
   touches: (edits, rule) => [
     ...edits.written,
     ...edits.drops.map((drop) => touchOf(drop, drop.key)),
@@ -23,7 +24,7 @@ export const stale: RuleKind = kindOfRule({
   ],
   readings: (edits, rule) =>
     putsInMap(edits, rule).flatMap(({ put, name }) => {
-      const version = valueIn(put.value)
+      const version = tryDecodeValue(put.value)
       // A long version is replaced by a digest, which does not tell what was read.
       const [names, digest] = typeof version === 'string' ? version.split('~') : []
       const dots = names === undefined || (names === '' && digest !== undefined) ? undefined : dotsOf(names)
@@ -35,7 +36,7 @@ export const stale: RuleKind = kindOfRule({
   judge: (a, b) => verdict(a, b) ?? verdict(b, a),
 })
 
-function verdict({ touch: based }: Rival, { touch: change }: Rival): RuleVerdict | undefined {
+function verdict({ touch: based }: ConcurrentWrite, { touch: change }: ConcurrentWrite): RuleVerdict | undefined {
   if (based.note === undefined || change.note !== undefined) return undefined
   return { subject: [based.key, based.bucket] }
 }

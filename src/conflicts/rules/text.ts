@@ -1,24 +1,25 @@
 /**
- * Two writers edited one passage of a text: both inserted in one place, one inserted into what the other deleted, or both deleted
- * overlapping but different parts. Merging keeps every letter, but the sentence may make no sense.
+ * The `text` rule: two writers edited the same passage of a text. Either both inserted at the same position, one
+ * inserted into what the other deleted, or they deleted overlapping but different ranges. Merging keeps every
+ * character, but the sentence may no longer make sense.
  *
- * Letters of a Yjs text have permanent names. So the two edits are enough to judge: the letters between which each inserted, and those
- * that each deleted. Values under keys are left to the rule `document`.
+ * Characters in a Yjs text have permanent ids, so the two edits alone suffice: the rule compares the characters between
+ * which each inserted, and those that each deleted. Values under keys are left to the `document` rule.
  */
 import { limits } from '../../base/limits.ts'
 import { encodeValue } from '../../base/msgpack.ts'
 import type { Value } from '../../base/value.ts'
 import { text } from '../../crdt/types/text.ts'
 import { structKind, type Struct, type UnitId, type Update } from '../../crdt/types/yjs-check.ts'
-import { bucketOf, under, type Edits, type Put } from './edits.ts'
-import { kindOfRule, type RuleKind, type Touch } from './rule.ts'
+import { bucketOf, withKeyPrefix, type Edits, type Put } from './edits.ts'
+import { defineRule, type RuleKind, type Touch } from './rule.ts'
 import { UnitRanges, rangesOf, unitName, type UnitRange } from './unit-ranges.ts'
-import { isEdit, updatesIn } from './document.ts'
+import { isEdit, parseYjsUpdates } from './document.ts'
 
-/** The two letters between which something was inserted. */
+/** The two characters between which something was inserted. */
 type Gap = readonly [left: UnitId, right: UnitId]
 
-/** What an edit did in one block of letters. */
+/** What an edit did in one block of characters. */
 interface BlockEdit {
   readonly gaps: Gap[]
   readonly deleted: UnitRange[]
@@ -27,10 +28,13 @@ interface BlockEdit {
   readonly allName: string
 }
 
-/** Deletions are indexed by blocks of this many letters. Neighbours were mostly typed one after the other. A guess. */
+/**
+ * Deletions are indexed by blocks of this many characters. Adjacent characters were usually typed consecutively.
+ * Untuned.
+ */
 const blockUnits = 1024
 
-export const textOverlap: RuleKind = kindOfRule({
+export const textOverlap: RuleKind = defineRule({
   name: 'text',
   version: 3,
   says: 'two concurrent edits changed one passage of a text',
@@ -38,25 +42,27 @@ export const textOverlap: RuleKind = kindOfRule({
   advice: 'Read the passage as it is now, and write it as it should be.',
   isPerEntry: true,
   touches: ({ puts }, { prefix }) => {
-    const edits = under(prefix, puts).filter((put) => put.type === text.id && isEdit(put))
-    return [...Map.groupBy(edits, ({ key }) => key).values()].flatMap((some) => touchesOf(some as [Put, ...Put[]]))
+    const edits = withKeyPrefix(prefix, puts).filter((put) => put.type === text.id && isEdit(put))
+    return [...Map.groupBy(edits, ({ key }) => key).values()].flatMap((entryPuts) =>
+      touchesOf(entryPuts as [Put, ...Put[]]),
+    )
   },
-  // Edits that only insert conflict if both inserted in one place, which has a bucket of its own.
+  // Insert-only edits conflict only if both inserted at the same position, which has its own bucket.
   sort: ({ note }) => ((note as BlockEdit | undefined)?.deleted.length === 0 ? 1 : 0),
   judge: ({ touch: a }, { touch: b }) => {
-    const [one, other] = [a.note, b.note] as unknown as readonly (BlockEdit | undefined)[]
-    return one === undefined || other === undefined || overlap(one, other) ? { subject: [a.key] } : undefined
+    const [first, second] = [a.note, b.note] as unknown as readonly (BlockEdit | undefined)[]
+    return first === undefined || second === undefined || overlap(first, second) ? { subject: [a.key] } : undefined
   },
   judgeSuccessive: (earlier, later, key) => (editsOver(earlier, later, key) ? { subject: [key] } : undefined),
 })
 
 /**
- * Whether the later edit deleted letters that the earlier one had inserted, inserted between two of them, or deleted
- * the letters on both sides of what the earlier one had deleted.
+ * Reports whether the later edit deleted characters that the earlier one had inserted, inserted between two of them, or
+ * deleted the characters on both sides of what the earlier one had deleted.
  */
 function editsOver(earlier: Edits, later: Edits, key: string): boolean {
   const updatesOf = ({ puts }: Edits): Update[] =>
-    updatesIn(puts.filter((put) => put.key === key && put.type === text.id && isEdit(put)))
+    parseYjsUpdates(puts.filter((put) => put.key === key && put.type === text.id && isEdit(put)))
   const before = rangesOf(updatesOf(earlier))
   const updates = updatesOf(later)
   const { inserted, deleted, removed } = rangesOf(updates)
@@ -64,7 +70,7 @@ function editsOver(earlier: Edits, later: Edits, key: string): boolean {
   const isOfEarlier = (unit: UnitId): boolean => before.inserted.has(unit)
   return (
     removed.some((range) => before.inserted.overlaps(range)) ||
-    placesOf(structs, inserted, removed.length > 0).gaps.some((gap) => gap.every(isOfEarlier)) ||
+    insertionPoints(structs, inserted, removed.length > 0).gaps.some((gap) => gap.every(isOfEarlier)) ||
     before.removed.some(
       ([client, from, to]) => deleted.has({ client, clock: from - 1 }) && deleted.has({ client, clock: to }),
     )
@@ -72,12 +78,13 @@ function editsOver(earlier: Edits, later: Edits, key: string): boolean {
 }
 
 /**
- * Two edits meet in a bucket for each place where both inserted, which is a conflict by itself, and in a bucket for each block in which one
- * of them deleted letters. So edits elsewhere in the text are not compared.
+ * Returns one touch for each position where the edit inserted, and one for each block that it affected. Two edits that
+ * share a position conflict outright, and two that share a block are compared if one of them deleted characters there.
+ * Edits elsewhere in the text are not compared.
  */
 function touchesOf(puts: readonly [Put, ...Put[]]): Touch[] {
   const [{ key, type, path }] = puts
-  const updates = updatesIn(puts)
+  const updates = parseYjsUpdates(puts)
   const all = updates.flatMap(({ sections }) => sections.flatMap((section) => section.structs))
   const structs = all.filter(({ keyed }) => !keyed)
   const { inserted, removed } = rangesOf(updates)
@@ -96,7 +103,7 @@ function touchesOf(puts: readonly [Put, ...Put[]]): Touch[] {
     deleted: deleted.reduce((sum, [, from, to]) => sum + to - from, 0),
   }
   const touch = { act: 'put', key, type, path, value: encodeValue(evidence), over: [] } as const
-  const { places, gaps } = placesOf(structs, inserted, deleted.length > 0)
+  const { places, gaps } = insertionPoints(structs, inserted, deleted.length > 0)
   return [
     ...Array.from(places, (place) => ({ ...touch, bucket: bucketOf(key, place) })),
     ...Array.from(blocksOf(gaps, deleted.slice(0, limits.textPieces)), ([block, edit]) => {
@@ -106,10 +113,10 @@ function touchesOf(puts: readonly [Put, ...Put[]]): Touch[] {
 }
 
 /**
- * Where the edit inserted something, except behind its own insertions. Appending to the text changes no passage, unless
- * the edit `isReplacing` letters.
+ * Returns the positions at which the edit inserted, except directly after its own insertions. Appending to the text
+ * changes no passage, unless the edit `isReplacing` characters.
  */
-function placesOf(
+function insertionPoints(
   structs: readonly Struct[],
   own: UnitRanges,
   isReplacing: boolean,
@@ -159,7 +166,7 @@ function insertedInto({ gaps }: BlockEdit, { all }: BlockEdit): boolean {
   return gaps.some(([left, right]) => all.has(left) && all.has(right))
 }
 
-/** Whether both deleted some of the same letters, and one of them more. */
+/** Reports whether the two edits deleted overlapping but different ranges. */
 function deletedDifferently(a: BlockEdit, b: BlockEdit): boolean {
   if (a.allName === b.allName) return false
   return a.deleted.some(([, from, to]) => b.deleted.some(([, start, end]) => from < end && start < to))

@@ -1,16 +1,18 @@
-/** Two entries have the same value, which only one of them may have: an external id, a name. */
+/**
+ * The `unique` rule: two entries have the same value in a field that must be unique, such as an external id or a name.
+ */
 import { digestOf } from '../../base/digest.ts'
 import { nestable } from './edits.ts'
 import { fieldValues, partWithFields, valueExcerpt, witnessOf } from './invariant.ts'
-import { kindOfInvariant, type RuleKind } from './rule.ts'
-import { someText } from './settings.ts'
+import { defineInvariant, type RuleKind } from './rule.ts'
+import { nonEmptyString } from './settings.ts'
 
-export const unique: RuleKind = kindOfInvariant({
+export const unique: RuleKind = defineInvariant({
   name: 'unique',
   says: 'two entries have one value that only one may have',
   severity: 'high',
   advice: 'Merge the two entries if they mean the same thing. Otherwise give one of them another value.',
-  settings: { field: someText },
+  settings: { field: nonEmptyString },
   invariant: ({ prefix, settings }) => {
     const field = settings['field'] as string
     return {
@@ -39,8 +41,8 @@ export const unique: RuleKind = kindOfInvariant({
           witnesses: () =>
             members.flatMap(({ key, part }) =>
               fieldValues(state.entry(key), part, field, 'shown')
-                .filter((found) => digestOf([nestable(found.value)]) === digest)
-                .map((found) => witnessOf(key, found)),
+                .filter((fieldValue) => digestOf([nestable(fieldValue.value)]) === digest)
+                .map((fieldValue) => witnessOf(key, fieldValue)),
             ),
         }
       },

@@ -1,6 +1,6 @@
 /**
- * What a handle needs from its space. A node in this process answers at once, a client answers with promises. Both
- * implement `Access`, and name the types of their answers in an interface that extends `Answers`.
+ * The interface between a handle and its space. An embedded node responds synchronously, and a client responds with
+ * promises. Both implement `Access`, and declare their result types in an interface that extends `HandleAnswers`.
  */
 import type { Arguments } from '../types/arguments.ts'
 import type { Value } from '../../base/value.ts'
@@ -9,9 +9,9 @@ import type { Written } from '../type.ts'
 import type { TypeName } from '../types/all-types.ts'
 
 /**
- * The types of the answers of a space. `of` stands for the type of the value in an answer, which TypeScript cannot
- * express otherwise: if `read` is `Promise<this['of']>`, then `Answer<…, 'read', number>` is `Promise<number>`. Each
- * type of entry has the handle that programs get for it.
+ * The result types of a space. This emulates higher-kinded types, which TypeScript lacks: `of` stands for the type of
+ * the value in a result, so if `read` is `Promise<this['of']>`, then `HandleAnswer<…, 'read', number>` is
+ * `Promise<number>`. Each entry type maps to the handle that applications get for it.
  */
 export interface HandleAnswers extends Readonly<Record<TypeName | 'of' | 'read' | 'watch', unknown>> {
   readonly receipt: { readonly result: unknown; readonly durable: Promise<void> }
@@ -35,9 +35,9 @@ export interface Access<Kind extends HandleAnswers> {
   remove(key: string): HandleAnswer<Kind, 'receipt'>
   /** The form in which bytes are passed to an operation. */
   bytes(bytes: Uint8Array): unknown
-  /** The same access. If a write still waits for its node when the signal aborts, the write is given up. */
+  /** Returns the same access, except that a write still waiting for its node is abandoned when the signal aborts. */
   until(signal: AbortSignal): Access<Kind>
-  /** Milliseconds that also pass while the host sleeps. */
+  /** Returns a monotonic time in milliseconds that also advances while the host is suspended. */
   steadyMs(): number
   /** Throws if a call cannot wait through this access, as in a transaction. `call` names it in the error. */
   checkWaiting(call: string): void
@@ -58,7 +58,7 @@ export interface Read<T, Other = unknown> {
 }
 
 export interface CellSibling extends Written<Value> {
-  /** The place in the entry: the field path in a record, the element in a set. */
+  /** The location in the entry: the field path in a record, or the element in a set. */
   readonly path: Value
   /** Milliseconds; 0 for never. */
   readonly expires: number
@@ -76,7 +76,7 @@ export interface WatchOptions {
 
 export interface HistoryChange {
   readonly type: string
-  /** The place in the entry: the field path in a record, the element in a set. */
+  /** The location in the entry: the field path in a record, or the element in a set. */
   readonly path: Value
   /** Undefined for a removal. */
   readonly value: Value | undefined

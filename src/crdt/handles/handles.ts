@@ -1,7 +1,8 @@
 /**
- * One small class for each type. A handle is a name, not a copy: it reads and writes the current entry,
- * and is cheap to create. `Kind` says whether it belongs to a node in this process or to a client. Programs do not see
- * these names: they get a `RecordHandle<T>` or a `ClientRecord<T>`, which are these classes with their `Kind` filled in.
+ * Handles: one small class for each CRDT type. A handle is a reference, not a copy. It reads and writes the current
+ * entry, and is cheap to create. `Kind` says whether it belongs to an embedded node or to a client. Applications do not
+ * see these class names: they get a `RecordHandle<T>` or a `ClientRecord<T>`, which are these classes with `Kind`
+ * filled in.
  */
 import type { Arguments } from '../types/arguments.ts'
 import { checkOptions } from '../../base/options.ts'
@@ -13,7 +14,7 @@ import { hold, type Held, type HoldOptions, type Work } from './hold.ts'
 import { withRights } from './with-rights.ts'
 import type { Access, HandleAnswer, HandleAnswers, CellSibling, HistoryItem, Read, WatchOptions } from './access.ts'
 import { checkKey } from './settings.ts'
-import type { SpaceSchemas, ValueIn } from './schemas.ts'
+import type { SpaceSchemas, SchemaValue } from './schemas.ts'
 
 abstract class AnyHandle<Kind extends HandleAnswers, T, Other = unknown> {
   readonly key: string
@@ -108,7 +109,7 @@ export class AnySet<Kind extends HandleAnswers, T> extends AnyHandle<Kind, reado
     return this.run('remove', { values })
   }
 
-  /** The removal wins over concurrent adds. */
+  /** Removes elements. The removal wins over concurrent adds. */
   removeForGood(...values: readonly T[]): HandleAnswer<Kind, 'receipt'> {
     return this.run('remove', { values, wins: 'remove' })
   }
@@ -190,9 +191,9 @@ export class AnyClaim<Kind extends HandleAnswers> extends AnyHandle<Kind, ClaimS
   }
 
   /**
-   * Acquires the claim, runs the work while renewing the claim, and releases it. If the claim is lost, the work's signal
-   * is aborted and this call fails with `stale_fence`, whatever the work returns. A client also loses the claim if its
-   * node is away for longer than `ttlMs`.
+   * Acquires the claim, runs the work while renewing the claim, and releases it. If the claim is lost, the work's
+   * signal is aborted and this call fails with `stale_fence`, whatever the work returns. A client also loses the claim
+   * if its node is unreachable for longer than `ttlMs`.
    */
   hold<T>(work: Work<T>, options: HoldOptions = {}): Promise<T> {
     const { access, key } = this
@@ -200,9 +201,9 @@ export class AnyClaim<Kind extends HandleAnswers> extends AnyHandle<Kind, ClaimS
     const claim = {
       key,
       nowMs: () => access.steadyMs(),
-      acquire: async (ttlMs: number) => stored<Held>(this.acquire(ttlMs)),
+      acquire: async (ttlMs: number) => durableResult<Held>(this.acquire(ttlMs)),
       renew: async (fence: number, ttlMs: number, signal: AbortSignal) =>
-        stored<Held>(new AnyClaim(access.until(signal), key).renew(fence, ttlMs)),
+        durableResult<Held>(new AnyClaim(access.until(signal), key).renew(fence, ttlMs)),
       release: async (fence: number) => this.release(fence).durable,
       read: async () => (await (this.get() as Promise<Read<ClaimState>> | Read<ClaimState>)).value,
       changes: (signal: AbortSignal) => this.watch({ signal }) as AsyncIterable<unknown>,
@@ -211,8 +212,8 @@ export class AnyClaim<Kind extends HandleAnswers> extends AnyHandle<Kind, ClaimS
   }
 }
 
-/** The result of a write once the write is durable. */
-async function stored<Result>(receipt: HandleAnswers['receipt']): Promise<Result> {
+/** Resolves with the result of a write once the write is durable. */
+async function durableResult<Result>(receipt: HandleAnswers['receipt']): Promise<Result> {
   await receipt.durable
   return (await receipt.result) as Result
 }
@@ -222,12 +223,15 @@ interface Reservation {
 }
 
 interface WaitForRights {
-  /** How long to wait for rights of other nodes, if the whole fleet has enough. */
+  /** How long to wait for rights from other nodes, provided that the fleet as a whole has enough. */
   readonly waitMs: number
 }
 
 interface ReserveOptions {
-  /** The node gives the reservation back after this time, unless it was settled or refunded. By default it stays. */
+  /**
+   * The node refunds the reservation after this time, unless it has been settled or refunded. By default it never
+   * expires.
+   */
   readonly ttlMs?: number
 }
 
@@ -246,21 +250,24 @@ export class AnyBudget<Kind extends HandleAnswers> extends AnyHandle<Kind, Budge
   spend(amount: number): HandleAnswer<Kind, 'receipt'>
   spend(amount: number, options: Partial<WaitForRights> = {}): unknown {
     const { waitMs } = checkOptions<Partial<WaitForRights>>(options, ['waitMs'])
-    return waitMs === undefined ? this.run('spend', { amount }) : this.#waiting('spend', { amount }, waitMs)
+    return waitMs === undefined ? this.run('spend', { amount }) : this.#runWithRights('spend', { amount }, waitMs)
   }
 
-  /** Sets rights aside for a cost that is not known yet. With `waitMs` it waits for them, and resolves once that is durable. */
+  /**
+   * Reserves rights for a cost that is not known yet. With `waitMs` it waits for them, and resolves once the
+   * reservation is durable.
+   */
   reserve(amount: number, options: ReserveOptions & WaitForRights): Promise<Reservation>
   reserve(amount: number, options?: ReserveOptions): HandleAnswer<Kind, 'receipt', Reservation>
   reserve(amount: number, options: ReserveOptions & Partial<WaitForRights> = {}): unknown {
     const { waitMs, ttlMs } = checkOptions(options, ['waitMs', 'ttlMs'])
     const args = { amount, ...(ttlMs !== undefined && { ttlMs }) }
-    return waitMs === undefined ? this.run('reserve', args) : this.#waiting('reserve', args, waitMs)
+    return waitMs === undefined ? this.run('reserve', args) : this.#runWithRights('reserve', args, waitMs)
   }
 
-  #waiting<Result>(operation: string, args: Arguments, waitMs: number): Promise<Result> {
+  #runWithRights<Result>(operation: string, args: Arguments, waitMs: number): Promise<Result> {
     this.access.checkWaiting(`${operation} with waitMs`)
-    return withRights(async () => stored<Result>(this.run(operation, args)), waitMs)
+    return withRights(async () => durableResult<Result>(this.run(operation, args)), waitMs)
   }
 
   /** Spends from a reservation and frees the rest of it. An amount beyond the reservation is taken from free rights. */
@@ -274,8 +281,9 @@ export class AnyBudget<Kind extends HandleAnswers> extends AnyHandle<Kind, Budge
   }
 
   /**
-   * Gives the budget this amount at each time of a cron expression. The rest of the period before expires. The node that is asked grants it,
-   * one period ahead. An amount of 0 ends that.
+   * Refills the budget with this amount at each time matching a cron expression. Whatever remains of the previous
+   * period expires. The node that receives this call makes the grants, one period ahead. An amount of 0 stops the
+   * refills.
    */
   refill(options: {
     readonly amount: number
@@ -286,7 +294,7 @@ export class AnyBudget<Kind extends HandleAnswers> extends AnyHandle<Kind, Budge
     return this.run('refill', { amount, every, timeZone })
   }
 
-  /** Gives back an amount that was spent, because what it paid for was undone. This node can spend it again. */
+  /** Returns a spent amount to the budget, because what it paid for was undone. This node can spend it again. */
   reimburse(amount: number): HandleAnswer<Kind, 'receipt'> {
     return this.run('reimburse', { amount })
   }
@@ -316,7 +324,10 @@ export class AnyText<Kind extends HandleAnswers> extends AnyHandle<Kind, string>
     return range.length === 0 ? super.delete() : this.run('delete', { at: range[0], count: range[1] })
   }
 
-  /** Replaces a passage that occurs once, also one that an editor keeps under another name. An empty one is at the end. */
+  /**
+   * Replaces a passage that occurs exactly once, including in a text that an editor keeps under another root name. An
+   * empty `find` matches the end.
+   */
   replace(find: string, text: string): HandleAnswer<Kind, 'receipt'> {
     return this.run('replace', { find, text })
   }
@@ -346,7 +357,7 @@ export class AnyDoc<Kind extends HandleAnswers, T> extends AnyHandle<Kind, T> {
 
 export type AnyFields = { readonly [name: string]: Value }
 
-/** The compiler complains about a type without a method. */
+/** Makes it a compile error for a type to have no method. */
 type Methods = Readonly<Record<TypeName, (key: string) => unknown>>
 
 /** The part that spaces and transactions have in common, in this process and in a client: a method for each type. */
@@ -357,11 +368,11 @@ export class Handles<Schemas extends SpaceSchemas, Kind extends HandleAnswers> i
     this.access = access
   }
 
-  register<T = ValueIn<Schemas, 'register', Value>>(key: string): HandleAnswer<Kind, 'register', T> {
+  register<T = SchemaValue<Schemas, 'register', Value>>(key: string): HandleAnswer<Kind, 'register', T> {
     return new AnyRegister<Kind, T>(this.access, checkKey(key))
   }
 
-  record<T = ValueIn<Schemas, 'record', AnyFields>>(key: string): HandleAnswer<Kind, 'record', T> {
+  record<T = SchemaValue<Schemas, 'record', AnyFields>>(key: string): HandleAnswer<Kind, 'record', T> {
     return new AnyRecord<Kind, T>(this.access, checkKey(key))
   }
 
@@ -369,7 +380,7 @@ export class Handles<Schemas extends SpaceSchemas, Kind extends HandleAnswers> i
     return new AnyCounter(this.access, checkKey(key))
   }
 
-  set<T = ValueIn<Schemas, 'set', Value>>(key: string): HandleAnswer<Kind, 'set', T> {
+  set<T = SchemaValue<Schemas, 'set', Value>>(key: string): HandleAnswer<Kind, 'set', T> {
     return new AnySet<Kind, T>(this.access, checkKey(key))
   }
 
@@ -377,11 +388,11 @@ export class Handles<Schemas extends SpaceSchemas, Kind extends HandleAnswers> i
     return new AnyFlag(this.access, checkKey(key))
   }
 
-  log<T = ValueIn<Schemas, 'log', Value>>(key: string): HandleAnswer<Kind, 'log', T> {
+  log<T = SchemaValue<Schemas, 'log', Value>>(key: string): HandleAnswer<Kind, 'log', T> {
     return new AnyLog<Kind, T>(this.access, checkKey(key))
   }
 
-  list<T = ValueIn<Schemas, 'list', Value>>(key: string): HandleAnswer<Kind, 'list', T> {
+  list<T = SchemaValue<Schemas, 'list', Value>>(key: string): HandleAnswer<Kind, 'list', T> {
     return new AnyList<Kind, T>(this.access, checkKey(key))
   }
 

@@ -1,10 +1,10 @@
 /**
- * The history of an entry in words. Some cells hold a state, such as a counter's total, but people ask what was done. So each
- * change is compared with the value before it.
+ * Describes the history of an entry in words. Some cells hold a state, such as a counter's total, but readers want to
+ * know what was done, so each change is compared with the preceding value.
  */
 import { countText, valueText } from '../../base/readable.ts'
 
-/** A part of `HistoryItem`, with values as JSON has them. The console has no other types. */
+/** A subset of `HistoryItem` with values in their JSON form, which is all that the console has. */
 interface HistoryText {
   /** The entry, if the items are about several. */
   readonly key?: string
@@ -20,14 +20,14 @@ interface HistoryChange {
   readonly supersedes: readonly unknown[]
 }
 
-/** What was done, and to what. Adjacent items with the same action are merged. */
+/** A verb and its object. Adjacent actions with the same verb are merged. */
 type Action = readonly [did: string, what?: string]
 /** `before` is the previous value. Undefined if there was none, or if the log no longer has it. */
-type Teller = (change: HistoryChange, before: unknown, all: readonly HistoryChange[]) => readonly Action[]
+type Describer = (change: HistoryChange, before: unknown, all: readonly HistoryChange[]) => readonly Action[]
 
-const tellers: Readonly<Record<string, Teller>> = {
+const describers: Readonly<Record<string, Describer>> = {
   counter({ value, supersedes }, before) {
-    // After a restart, a node takes over the cells of its earlier incarnation. That is no change.
+    // After a restart, a node takes over the cells of its earlier epoch, which is not a change.
     if (value === undefined) return []
     const total = balanceOf(value)
     if (before === undefined && supersedes.length > 0) return [[`${total} in all by its node`]]
@@ -53,7 +53,8 @@ const tellers: Readonly<Record<string, Teller>> = {
     if (value === undefined) return []
     const [cell, , to] = partsOf(path)
     if (cell === 'x') return [['took over what its node had before a restart']]
-    const [now, then] = cell === 't' ? [givenTo(to, value), givenTo(to, before)] : [accountOf(value), accountOf(before)]
+    const [now, then] =
+      cell === 't' ? [transferredTo(to, value), transferredTo(to, before)] : [accountOf(value), accountOf(before)]
     const suffix = before === undefined && supersedes.length > 0 ? ' in all' : ''
     return Object.entries(now)
       .map(([did, amount]) => [did, amount - (then[did] ?? 0)] as const)
@@ -63,31 +64,31 @@ const tellers: Readonly<Record<string, Teller>> = {
   text({ value }) {
     // When two sides edited the same passage, a conflict keeps what each did to it.
     const { inserted = '', deleted = 0 } = (value ?? {}) as { readonly inserted?: string; readonly deleted?: number }
-    const took: readonly Action[] = deleted > 0 ? [[`deleted ${countText(deleted, 'character')}`]] : []
-    const wrote: readonly Action[] = inserted === '' ? [] : [['wrote', valueText(inserted)]]
-    return took.length + wrote.length === 0 ? [['edited']] : [...took, ...wrote]
+    const deletions: readonly Action[] = deleted > 0 ? [[`deleted ${countText(deleted, 'character')}`]] : []
+    const insertions: readonly Action[] = inserted === '' ? [] : [['wrote', valueText(inserted)]]
+    return deletions.length + insertions.length === 0 ? [['edited']] : [...deletions, ...insertions]
   },
   doc: () => [['edited']],
 }
 
 /** A text for each item. The items must be sorted from oldest to newest. */
 export function historyTexts(items: readonly HistoryText[]): string[] {
-  const standing = new Map<string, unknown>()
+  const lastValues = new Map<string, unknown>()
   return items.map(({ key = '', cleared, purged, changes }) => {
     const actions: Action[] = []
-    if (cleared) actions.push(...clearing(changes[0]?.type))
+    if (cleared) actions.push(...describeClear(changes[0]?.type))
     if (purged === true) actions.push(['(purged)'])
     for (const change of changes) {
       const cell = `${change.type} ${nameOf(change.path)} ${key}`
-      actions.push(...(tellers[change.type] ?? fieldActions)(change, standing.get(cell), changes))
-      standing.set(cell, change.value)
+      actions.push(...(describers[change.type] ?? fieldActions)(change, lastValues.get(cell), changes))
+      lastValues.set(cell, change.value)
     }
-    return together(actions)
+    return joinActions(actions)
   })
 }
 
 /** A compacted document, and a log that keeps only its newest items, clear the entry and write the rest again. */
-function clearing(type: string | undefined): readonly Action[] {
+function describeClear(type: string | undefined): readonly Action[] {
   if (type === 'text' || type === 'doc') return []
   return [[type === 'log' ? 'dropped older items' : 'deleted']]
 }
@@ -102,13 +103,13 @@ function removed(before: unknown): Action {
   return before === undefined ? ['removed an item'] : ['removed', valueText(before)]
 }
 
-function together(actions: readonly Action[]): string {
+function joinActions(actions: readonly Action[]): string {
   const phrases: string[] = []
   let last: string | undefined
-  for (const [did, what] of actions) {
-    if (did !== last) phrases.push(what === undefined ? did : `${did} ${what}`)
-    else if (what !== undefined) phrases.push(what)
-    last = did
+  for (const [verb, target] of actions) {
+    if (verb !== last) phrases.push(target === undefined ? verb : `${verb} ${target}`)
+    else if (target !== undefined) phrases.push(target)
+    last = verb
   }
   return phrases.join(', ')
 }
@@ -134,7 +135,7 @@ function accountOf(value: unknown): Readonly<Record<string, number>> {
   return { granted: Number(granted), revoked: Number(revoked), spent: Number(spent), reserved }
 }
 
-function givenTo(to: unknown, total: unknown): Readonly<Record<string, number>> {
+function transferredTo(to: unknown, total: unknown): Readonly<Record<string, number>> {
   const { base64 = '' } = to as { readonly base64?: string }
   const node = Array.from(atob(base64), (byte) => byte.charCodeAt(0).toString(16).padStart(2, '0')).join('')
   return { [`given to ${node.slice(0, 16)}:`]: Number(total ?? 0) }

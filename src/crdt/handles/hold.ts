@@ -1,16 +1,16 @@
 /**
- * Runs work while holding a claim: acquires the claim, renews it during the work, tells the work at once if the claim is lost,
- * and releases it at the end. A claim is lost if another agent holds it, or if it could not be renewed in time. The time is
- * measured by a steady clock, from just before each renewal was requested. Timers are late if the process was stopped or its
- * host slept, so the clock is looked at again before each renewal and when the work returns.
+ * Runs work under a claim: acquires the claim, renews it during the work, aborts the work as soon as the claim is lost,
+ * and releases it at the end. A claim is lost if another agent holds it, or if it could not be renewed in time. Time is
+ * measured on a monotonic clock, from just before each renewal was requested. Timers fire late if the process was
+ * stopped or its host suspended, so the clock is checked again before each renewal and when the work returns.
  *
- * An expired claim may be taken while its former holder still works. So the work must stop when its signal aborts, and every
- * resource that it changes should refuse a fence below the highest one seen.
+ * An expired claim may be taken while its former holder is still working. The work must therefore stop when its signal
+ * aborts, and every resource that it changes should reject a fence below the highest one it has seen.
  */
 import { SkeinError } from '../../base/errors.ts'
-import { renewAfter, retryAfter, usualLeaseMs } from '../../base/lease.ts'
+import { renewAfter, retryAfter, defaultLeaseMs } from '../../base/lease.ts'
 import { checkOptions } from '../../base/options.ts'
-import { mostTimerMs } from '../../base/waiting/safe-within.ts'
+import { maxTimerMs } from '../../base/waiting/safe-within.ts'
 import type { Timer } from '../../base/waiting/timers.ts'
 
 export interface Held {
@@ -19,15 +19,15 @@ export interface Held {
   readonly until: number
 }
 
-/** A claim at a node in this process or another. Each promise resolves when the change is durable. */
+/** A claim on an embedded or remote node. Each promise resolves when the change is durable. */
 interface Holdable {
   readonly key: string
-  /** Milliseconds that also pass while the host sleeps. */
+  /** Returns a monotonic time in milliseconds that also advances while the host is suspended. */
   nowMs(): number
   acquire(ttlMs: number): Promise<Held>
   renew(fence: number, ttlMs: number, signal: AbortSignal): Promise<Held>
   release(fence: number): Promise<void>
-  /** The live fence, whether or not somebody holds the claim. */
+  /** Reads the current holder, if any, and the current fence. */
   read(): Promise<{ readonly holder: string | null; readonly fence: number }>
   /** Yields whenever the claim may have changed. */
   changes(signal: AbortSignal): AsyncIterable<unknown>
@@ -35,7 +35,7 @@ interface Holdable {
 
 export interface HoldOptions {
   /**
-   * How long the claim outlives a holder that crashed: 30 s unless told otherwise. It is renewed after a third of this time.
+   * How long the claim outlives a crashed holder. Defaults to 30 s. The claim is renewed after a third of this time.
    */
   readonly ttlMs?: number
   /** Tells the work to stop. The claim is released when the work has ended. */
@@ -49,22 +49,22 @@ export type Work<T> = (signal: AbortSignal, fence: number) => T | Promise<T>
  * with any error that the work throws. If the claim was lost, it rejects with `stale_fence`, whatever the work returned.
  */
 export async function hold<T>(claim: Holdable, work: Work<T>, options: HoldOptions = {}): Promise<T> {
-  const { ttlMs = usualLeaseMs, signal } = checkOptions(options, ['ttlMs', 'signal'])
+  const { ttlMs = defaultLeaseMs, signal } = checkOptions(options, ['ttlMs', 'signal'])
   signal?.throwIfAborted()
-  let askedMs = 0
+  let requestedMs = 0
   const acquire = (): Promise<Held> => {
-    askedMs = claim.nowMs()
-    return acquired(claim, ttlMs, signal)
+    requestedMs = claim.nowMs()
+    return acquireUnlessAborted(claim, ttlMs, signal)
   }
   const first = await acquire()
-  // The node was away when the claim was requested, so its remaining time is unknown. Acquire it again.
-  const { holder, fence } = claim.nowMs() < askedMs + ttlMs ? first : await acquire()
+  // If the node was unreachable for the whole TTL, the claim's remaining time is unknown, so acquire it again.
+  const { holder, fence } = claim.nowMs() < requestedMs + ttlMs ? first : await acquire()
   const end = new AbortController()
   const stop = new AbortController()
   let lost: SkeinError | undefined
-  const lose = (why: string): void => {
+  const lose = (reason: string): void => {
     if (end.signal.aborted) return
-    lost = new SkeinError('stale_fence', `fence ${fence} of ${claim.key} was lost: ${why}`, { fence })
+    lost = new SkeinError('stale_fence', `fence ${fence} of ${claim.key} was lost: ${reason}`, { fence })
     end.abort()
     stop.abort(lost)
   }
@@ -79,32 +79,32 @@ export async function hold<T>(claim: Holdable, work: Work<T>, options: HoldOptio
     if (claim.nowMs() >= untilMs) expire()
   }
   const at = (atMs: number, run: () => void): Timer =>
-    setTimeout(run, Math.min(Math.max(1, atMs - claim.nowMs()), mostTimerMs))
-  const held = (sinceMs: number): void => {
+    setTimeout(run, Math.min(Math.max(1, atMs - claim.nowMs()), maxTimerMs))
+  const armExpiry = (sinceMs: number): void => {
     clearTimeout(expiry)
     untilMs = sinceMs + ttlMs
     expiry = at(untilMs, expire)
   }
-  const plan = (atMs: number): void => {
+  const scheduleRenewal = (atMs: number): void => {
     renewal = at(atMs, () => void renew())
   }
   const renew = async (): Promise<void> => {
     checkTime()
     if (end.signal.aborted) return
-    askedMs = claim.nowMs()
+    requestedMs = claim.nowMs()
     try {
       await claim.renew(fence, ttlMs, end.signal)
       if (end.signal.aborted) return
-      held(askedMs)
-      plan(askedMs + ttlMs * renewAfter)
+      armExpiry(requestedMs)
+      scheduleRenewal(requestedMs + ttlMs * renewAfter)
     } catch (error) {
       if (end.signal.aborted) return
       if (error instanceof SkeinError && error.code === 'stale_fence') lose('another acquired it')
-      // The disk is full, or the node is away. There is time left to retry.
-      else plan(claim.nowMs() + ttlMs * retryAfter)
+      // The disk is full or the node is unreachable. There is still time to retry.
+      else scheduleRenewal(claim.nowMs() + ttlMs * retryAfter)
     }
   }
-  const look = async (): Promise<void> => {
+  const watchClaim = async (): Promise<void> => {
     const check = async (): Promise<void> => {
       const now = await claim.read()
       if (now.fence !== fence) lose(`the live one is ${now.fence}`)
@@ -122,9 +122,9 @@ export async function hold<T>(claim: Holdable, work: Work<T>, options: HoldOptio
       // Without a watch, renewals still detect the loss.
     }
   }
-  held(askedMs)
-  plan(askedMs + ttlMs * renewAfter)
-  void look()
+  armExpiry(requestedMs)
+  scheduleRenewal(requestedMs + ttlMs * renewAfter)
+  void watchClaim()
   try {
     const result = await work(stop.signal, fence)
     checkTime()
@@ -145,20 +145,20 @@ export async function hold<T>(claim: Holdable, work: Work<T>, options: HoldOptio
 }
 
 /**
- * If the signal aborts while the node is away, this does not wait for the node. A claim that is acquired afterwards is
- * released.
+ * Acquires the claim, but stops waiting if the signal aborts while the node is unreachable. A claim that is acquired
+ * after that is released.
  */
-async function acquired(claim: Holdable, ttlMs: number, signal: AbortSignal | undefined): Promise<Held> {
-  const held = claim.acquire(ttlMs)
-  const given = Promise.withResolvers<never>()
-  const give = (): void => {
-    given.reject(signal?.reason)
-    held.then(({ fence }) => claim.release(fence)).catch(() => undefined)
+async function acquireUnlessAborted(claim: Holdable, ttlMs: number, signal: AbortSignal | undefined): Promise<Held> {
+  const acquisition = claim.acquire(ttlMs)
+  const aborted = Promise.withResolvers<never>()
+  const onAbort = (): void => {
+    aborted.reject(signal?.reason)
+    acquisition.then(({ fence }) => claim.release(fence)).catch(() => undefined)
   }
-  signal?.addEventListener('abort', give, { once: true })
+  signal?.addEventListener('abort', onAbort, { once: true })
   try {
-    return await Promise.race([held, given.promise])
+    return await Promise.race([acquisition, aborted.promise])
   } finally {
-    signal?.removeEventListener('abort', give)
+    signal?.removeEventListener('abort', onAbort)
   }
 }

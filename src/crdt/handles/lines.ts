@@ -1,12 +1,12 @@
 /**
- * Exports and imports entries as JSON lines: to inspect them, to move them elsewhere, or as initial data. Lines hold values without
- * history: they omit authors, concurrent writes and spent amounts. `backup` keeps everything.
+ * Exports and imports entries as JSON Lines, for inspection, migration or seeding. Lines hold values without history:
+ * they omit authors, concurrent writes and spent amounts. `backup` preserves everything.
  */
 import { binaryString, utf8Length } from '../../base/bytes.ts'
 import { SkeinError, type ErrorCode } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { checkOptions } from '../../base/options.ts'
-import { fieldsIn, isObject, jsonIn } from '../../base/value.ts'
+import { asFields, isObject, tryParseJson } from '../../base/value.ts'
 import type { TypeName } from '../types/all-types.ts'
 
 interface Line {
@@ -19,129 +19,131 @@ interface Line {
 type Operation = Readonly<Record<string, unknown>> & { readonly op: string }
 
 /** An operation, and roughly how much of a change it takes. */
-interface Making {
+interface WeightedOperation {
   readonly operation: Operation
   readonly weight: number
 }
 
 /**
- * The most that goes into one change of a space, in bytes plus a share for each cell. Well below the limits of a delta and of a
- * request.
+ * Maximum weight of one transaction, in bytes plus an allowance for each cell. Well below the limits of a delta and of
+ * a request.
  */
-const changeWeight = 400_000
+const maxChangeWeight = 400_000
 /** Covers a cell's name, list position and other overhead. It limits a change to 4,000 elements. */
 const cellWeight = 100
 /** Below the node's limit for one request. */
-const operationsAtOnce = 500
+const maxOperationsPerChange = 500
 /** UTF-16 units of a text that are inserted by one operation. */
 const textUnits = 50_000
 
 /** The operations that recreate an entry, by its type. Copying a claim or a budget would duplicate rights: they are skipped and reported. */
-const making: Readonly<Record<Exclude<TypeName, 'claim' | 'budget'>, (value: unknown) => readonly Making[]>> = {
-  register: (value) => [weighed({ op: 'set', value })],
+const importers: Readonly<
+  Record<Exclude<TypeName, 'claim' | 'budget'>, (value: unknown) => readonly WeightedOperation[]>
+> = {
+  register: (value) => [withWeight({ op: 'set', value })],
   record: (value) =>
     isObject(value)
-      ? pieces(
+      ? splitOperation(
           Object.entries(value),
-          ([name, field]) => cellsIn(field) * cellWeight + bytesOf(name) + bytesOf(field),
-          (some) => ({ op: 'set', fields: Object.fromEntries(some) }),
+          ([name, field]) => countCells(field) * cellWeight + estimateBytes(name) + estimateBytes(field),
+          (fields) => ({ op: 'set', fields: Object.fromEntries(fields) }),
         )
-      : asItIs({ op: 'set', fields: value }, value),
-  counter: (value) => (value === 0 ? [] : [weighed({ op: 'incr', by: value })]),
+      : passThrough({ op: 'set', fields: value }, value),
+  counter: (value) => (value === 0 ? [] : [withWeight({ op: 'incr', by: value })]),
   set: (value) => elements(value, (values) => ({ op: 'add', values })),
-  flag: (value) => [weighed({ op: value === true ? 'enable' : 'disable' })],
+  flag: (value) => [withWeight({ op: value === true ? 'enable' : 'disable' })],
   log: (value) => elements(value, (values) => ({ op: 'append', values })),
   list: (value) => elements(value, (values, at) => ({ op: 'insert', at, values })),
   text: (value) =>
     typeof value === 'string'
-      ? textPieces(value).map(([at, text]) => weighed({ op: 'insert', at, text }))
-      : [weighed({ op: 'insert', at: 0, text: value })],
+      ? textPieces(value).map(([at, text]) => withWeight({ op: 'insert', at, text }))
+      : [withWeight({ op: 'insert', at: 0, text: value })],
   doc: (value) =>
     Object.entries((value ?? {}) as Readonly<Record<string, unknown>>).map(([name, field]) =>
-      weighed({ op: 'set', path: [name], value: field }),
+      withWeight({ op: 'set', path: [name], value: field }),
     ),
 }
 
-function weighed(operation: Operation): Making {
-  return { operation, weight: cellWeight + bytesOf(operation) }
+function withWeight(operation: Operation): WeightedOperation {
+  return { operation, weight: cellWeight + estimateBytes(operation) }
 }
 
 /** A value that does not fit its type is passed on unchanged, and the node reports what is wrong. */
-function asItIs(operation: Operation, value: unknown): readonly Making[] {
-  return typeof value !== 'object' || value === null ? [] : [weighed(operation)]
+function passThrough(operation: Operation, value: unknown): readonly WeightedOperation[] {
+  return typeof value !== 'object' || value === null ? [] : [withWeight(operation)]
 }
 
-function elements(value: unknown, make: (values: unknown, at: number) => Operation): readonly Making[] {
-  if (!Array.isArray(value)) return asItIs(make(value, 0), value)
-  return pieces(value as readonly unknown[], (element) => cellWeight + bytesOf(element), make)
+function elements(value: unknown, make: (values: unknown, at: number) => Operation): readonly WeightedOperation[] {
+  if (!Array.isArray(value)) return passThrough(make(value, 0), value)
+  return splitOperation(value as readonly unknown[], (element) => cellWeight + estimateBytes(element), make)
 }
 
 /** Splits a long operation into several that each fit into one change. `at` is the number of earlier parts. */
-function pieces<Part>(
+function splitOperation<Part>(
   parts: readonly Part[],
   weigh: (part: Part) => number,
-  make: (some: readonly Part[], at: number) => Operation,
-): readonly Making[] {
-  const made: Making[] = []
+  make: (slice: readonly Part[], at: number) => Operation,
+): readonly WeightedOperation[] {
+  const operations: WeightedOperation[] = []
   let from = 0
   let weight = 0
   for (const [at, part] of parts.entries()) {
     const more = weigh(part)
-    if (at > from && weight + more > changeWeight) {
-      made.push({ operation: make(parts.slice(from, at), from), weight })
+    if (at > from && weight + more > maxChangeWeight) {
+      operations.push({ operation: make(parts.slice(from, at), from), weight })
       from = at
       weight = 0
     }
     weight += more
   }
-  if (from < parts.length) made.push({ operation: make(parts.slice(from), from), weight })
-  return made
+  if (from < parts.length) operations.push({ operation: make(parts.slice(from), from), weight })
+  return operations
 }
 
 function textPieces(text: string): readonly (readonly [at: number, piece: string])[] {
-  const cut: (readonly [number, string])[] = []
+  const chunks: (readonly [number, string])[] = []
   for (let at = 0; at < text.length;) {
     let end = Math.min(at + textUnits, text.length)
     // Do not split a surrogate pair.
     if (end < text.length && (text.charCodeAt(end - 1) & 0xfc00) === 0xd800) end--
-    cut.push([at, text.slice(at, end)])
+    chunks.push([at, text.slice(at, end)])
     at = end
   }
-  return cut
+  return chunks
 }
 
 /** The number of cells that a record's fields take. */
-function cellsIn(value: unknown, depth: number = 0): number {
+function countCells(value: unknown, depth: number = 0): number {
   if (!isObject(value) || depth > limits.valueDepth) return 1
   let count = 1
-  for (const field of Object.values(value)) count += cellsIn(field, depth + 1)
+  for (const field of Object.values(value)) count += countCells(field, depth + 1)
   return count
 }
 
 /**
- * The approximate size of a value, encoded or as JSON, whichever is larger. The node refuses values nested deeper than the
- * limit anyway.
+ * Estimates the size of a value, encoded or as JSON, whichever is larger. Values nested beyond the limit are not
+ * counted, because the node rejects them anyway.
  */
-function bytesOf(value: unknown, depth: number = 0): number {
+function estimateBytes(value: unknown, depth: number = 0): number {
   if (typeof value === 'string') return utf8Length(JSON.stringify(value)) + 3
   if (typeof value !== 'object' || value === null) return 9
   if (depth > limits.valueDepth) return 0
   let sum = 5
-  if (Array.isArray(value)) for (const one of value as readonly unknown[]) sum += bytesOf(one, depth + 1)
-  else for (const [name, one] of Object.entries(value)) sum += bytesOf(name) + bytesOf(one, depth + 1)
+  if (Array.isArray(value)) for (const item of value as readonly unknown[]) sum += estimateBytes(item, depth + 1)
+  else for (const [name, field] of Object.entries(value)) sum += estimateBytes(name) + estimateBytes(field, depth + 1)
   return sum
 }
 
 /** Undefined for types that are not exported. */
-function makingOf({ type, value }: Line): readonly Making[] | undefined {
-  return Object.hasOwn(making, type) ? making[type as keyof typeof making](value) : undefined
+function operationsFor({ type, value }: Line): readonly WeightedOperation[] | undefined {
+  return Object.hasOwn(importers, type) ? importers[type as keyof typeof importers](value) : undefined
 }
 
 /** Throws `malformed` with the line number. */
 function parseLine(text: string, number: number, into: string | undefined): Line {
-  const line = jsonIn(text)
+  const line = tryParseJson(text)
   if (line === undefined) throw new SkeinError('malformed', `line ${number} is not JSON`, { line: number })
-  const { space: own, key, type, value } = fieldsIn(line)
+  const { space: own, key, type, value } = asFields(line)
   const space = into ?? own
   if (typeof space !== 'string' || typeof key !== 'string' || typeof type !== 'string') {
     throw new SkeinError('malformed', `line ${number} lacks a space, a key or a type`, { line: number })
@@ -149,7 +151,7 @@ function parseLine(text: string, number: number, into: string | undefined): Line
   return { space, key, type, value }
 }
 
-/** Throws for an entry that the node cannot show, since the line would lose its value. */
+/** Formats an entry as one line. Throws if the node cannot read the entry's value, since the line would lose it. */
 export function lineText({ space, key, type, value, failure }: Line & { readonly failure?: ErrorCode }): string {
   if (failure !== undefined) {
     throw new SkeinError(failure, `${key} in space ${space} cannot be exported: this node cannot show it`, {
@@ -186,17 +188,17 @@ export async function* exportLines(host: LinesHost, options: ExportOptions = {})
   const { spaces = await host.spaceNames(), prefix = '' } = checkOptions(options, ['spaces', 'prefix'])
   for (const space of spaces) {
     for await (const { value, ...entry } of host.space(space).entries({ prefix })) {
-      yield lineText({ space, ...entry, value: readable(value) })
+      yield lineText({ space, ...entry, value: toJsonValue(value) })
     }
   }
 }
 
 /** JSON has no bytes. They become `{ base64 }`, as over HTTP, so they look the same as an object with that field. */
-function readable(value: unknown): unknown {
+function toJsonValue(value: unknown): unknown {
   if (typeof value !== 'object' || value === null) return value
   if (value instanceof Uint8Array) return { base64: btoa(binaryString(value)) }
-  if (Array.isArray(value)) return value.map(readable)
-  return Object.fromEntries(Object.entries(value).map(([name, one]) => [name, readable(one)]))
+  if (Array.isArray(value)) return value.map(toJsonValue)
+  return Object.fromEntries(Object.entries(value).map(([name, field]) => [name, toJsonValue(field)]))
 }
 
 export interface ImportOptions {
@@ -214,7 +216,7 @@ export interface ImportStep {
   readonly key: string
   readonly type: string
   readonly operation: Operation
-  /** Is this the first operation of its entry? */
+  /** True for the first operation of its entry. */
   readonly isFirst: boolean
 }
 
@@ -234,49 +236,50 @@ export function importCount(): ImportCount {
   return { lines: 0, entries: 0, skipped: 0, leftOut: Object.create(null) as Record<string, number> }
 }
 
-const deletion: Making = { operation: { op: 'delete' }, weight: cellWeight }
+const deletion: WeightedOperation = { operation: { op: 'delete' }, weight: cellWeight }
 
-/** Which of these entries of a space exist? */
-export type AreThere = (space: string, keys: readonly string[]) => Promise<readonly boolean[]>
+/** Reports which of these entries of a space exist. */
+export type ExistenceCheck = (space: string, keys: readonly string[]) => Promise<readonly boolean[]>
 
 /**
- * The operations for these lines, grouped so that each space's operations go into one change. Write each group before you ask
- * for the next. Before throwing `malformed`, it yields the operations of the earlier lines.
+ * Yields the operations for these lines, in groups in which each space's operations fit in one transaction. The caller
+ * must write each group before requesting the next. Before throwing `malformed`, it yields the operations of the
+ * preceding lines.
  */
-export function stepsOf(
+export function planImport(
   source: Iterable<string> | AsyncIterable<string>,
   options: ImportOptions,
-  areThere: AreThere,
+  checkExists: ExistenceCheck,
   count: ImportCount,
 ): AsyncIterable<readonly ImportStep[]> {
   const steps = allSteps(source, options, count)
-  return options.replace === true ? steps : stepsOfNew(steps, areThere, count)
+  return options.replace === true ? steps : skipExisting(steps, checkExists, count)
 }
 
 /** Skips existing entries, so that an import can be repeated. Otherwise counters, logs and texts would grow each time. */
-async function* stepsOfNew(
+async function* skipExisting(
   parts: AsyncIterable<readonly ImportStep[]>,
-  areThere: AreThere,
+  checkExists: ExistenceCheck,
   count: ImportCount,
 ): AsyncGenerator<readonly ImportStep[], void, void> {
   /** A long entry may continue in the next group. */
   let isSkipped = false
   for await (const steps of parts) {
-    const there = new Set<ImportStep>()
+    const existing = new Set<ImportStep>()
     for (const [space, first] of Map.groupBy(
       steps.filter(({ isFirst }) => isFirst),
       (step) => step.space,
     )) {
-      const found = await areThere(
+      const exists = await checkExists(
         space,
         first.map(({ key }) => key),
       )
-      for (const [at, step] of first.entries()) if (found[at] === true) there.add(step)
+      for (const [at, step] of first.entries()) if (exists[at] === true) existing.add(step)
     }
-    count.skipped += there.size
-    count.entries -= there.size
+    count.skipped += existing.size
+    count.entries -= existing.size
     yield steps.filter((step) => {
-      if (step.isFirst) isSkipped = there.has(step)
+      if (step.isFirst) isSkipped = existing.has(step)
       return !isSkipped
     })
   }
@@ -290,7 +293,7 @@ async function* allSteps(
   let waiting: ImportStep[] = []
   let waitingWeight = 0
   const waitingEntries = new Set<string>()
-  const taken = (): readonly ImportStep[] => {
+  const flush = (): readonly ImportStep[] => {
     const steps = waiting
     waiting = []
     waitingWeight = 0
@@ -304,23 +307,26 @@ async function* allSteps(
     try {
       line = parseLine(text, count.lines, into)
     } catch (error) {
-      yield taken()
+      yield flush()
       throw error
     }
     const { space, key, type } = line
     const entry = JSON.stringify([space, key])
-    const made = makingOf(line)
-    if (made === undefined) {
+    const operations = operationsFor(line)
+    if (operations === undefined) {
       count.leftOut[type] = (count.leftOut[type] ?? 0) + 1
       continue
     }
     count.entries++
     // A second line for the same entry must see what the first has written.
-    if (waitingEntries.has(entry)) yield taken()
+    if (waitingEntries.has(entry)) yield flush()
     let isFirst = true
-    for (const { operation, weight } of replace ? [deletion, ...made] : made) {
-      if (waiting.length >= operationsAtOnce || (waiting.length > 0 && waitingWeight + weight > changeWeight)) {
-        yield taken()
+    for (const { operation, weight } of replace ? [deletion, ...operations] : operations) {
+      if (
+        waiting.length >= maxOperationsPerChange ||
+        (waiting.length > 0 && waitingWeight + weight > maxChangeWeight)
+      ) {
+        yield flush()
       }
       waiting.push({ space, key, type, operation, isFirst })
       waitingWeight += weight
@@ -328,7 +334,7 @@ async function* allSteps(
       isFirst = false
     }
   }
-  yield taken()
+  yield flush()
 }
 
 /**
@@ -342,11 +348,11 @@ export async function importLines(
 ): Promise<ImportReport> {
   const checked = checkOptions(options, ['into', 'replace'])
   const count = importCount()
-  const areThere: AreThere = (space, keys) => {
-    const here = host.space(space)
-    return Promise.all(keys.map(async (key) => here.has(key)))
+  const checkExists: ExistenceCheck = (space, keys) => {
+    const target = host.space(space)
+    return Promise.all(keys.map(async (key) => target.has(key)))
   }
-  for await (const steps of stepsOf(source, checked, areThere, count)) {
+  for await (const steps of planImport(source, checked, checkExists, count)) {
     const receipts = [...Map.groupBy(steps, ({ space }) => space)].map(([space, all]) =>
       host.space(space).transact((tx) => {
         for (const { key, type, operation } of all) {

@@ -7,7 +7,7 @@ import { served, type Served } from '../../../test/support/service/http/server.t
 import type { SkeinNode } from '../../node/node.ts'
 import { openNode } from '../../node/open/open.ts'
 import { exportLines, importLines } from './lines.ts'
-import { steadyClock } from '../../base/waiting/steady-clock.ts'
+import { monotonicClock } from '../../base/waiting/steady-clock.ts'
 
 interface Both extends AsyncDisposable {
   readonly it: Served
@@ -372,7 +372,7 @@ test('a steady clock does not take a pause of its process for sleep', () => {
   onTestFinished(() => clocks.forEach((one) => one.mockRestore()))
   for (let pauseAt = 0; pauseAt < 12; pauseAt++) {
     readings = pauseAt
-    const clock = steadyClock(read)
+    const clock = monotonicClock(read)
     for (let times = 0; times < 4; times++) clock()
     expect([pauseAt, clock()]).toEqual([pauseAt, nowMs])
   }
@@ -381,7 +381,7 @@ test('a steady clock does not take a pause of its process for sleep', () => {
 test('a steady clock counts the time in which the host slept, and ignores the wall clock', () => {
   using _monotonic = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
   let outsideMs = 1_000
-  const clock = steadyClock(() => outsideMs)
+  const clock = monotonicClock(() => outsideMs)
   const startMs = clock()
   const wall = vi.spyOn(Date, 'now')
   onTestFinished(() => {

@@ -1,6 +1,6 @@
 /** The schemas of a space, and the value types that follow from them. */
 
-/** The parts of Standard Schema, version 1, that are needed here. The specification asks to copy its types. */
+/** The parts of Standard Schema, version 1, that are needed here. Its specification recommends copying the types. */
 export interface AnySchema<Input = unknown> {
   readonly '~standard': {
     readonly version: 1
@@ -31,7 +31,7 @@ export interface SpaceSchemas {
 type Input<Schema, Otherwise> = Schema extends AnySchema<infer In> ? In : Otherwise
 
 /** The value type of one CRDT type in a space with these schemas. */
-export type ValueIn<Schemas, Type extends keyof SpaceSchemas, Otherwise> = Schemas extends {
+export type SchemaValue<Schemas, Type extends keyof SpaceSchemas, Otherwise> = Schemas extends {
   readonly [T in Type]: infer Schema
 }
   ? Input<Schema, Otherwise>

@@ -61,13 +61,13 @@ export function isKey(key: unknown): boolean {
   }
 }
 
-export function checkName(name: unknown, what: string, limit: number): string {
+export function checkName(name: unknown, label: string, limit: number): string {
   if (typeof name !== 'string' || name === '')
-    throw new SkeinError('invalid_key', `the ${what} must be a string that is not empty`)
-  if (!name.isWellFormed()) throw new SkeinError('invalid_key', `the ${what} holds a lone surrogate`)
+    throw new SkeinError('invalid_key', `the ${label} must be a string that is not empty`)
+  if (!name.isWellFormed()) throw new SkeinError('invalid_key', `the ${label} holds a lone surrogate`)
   const sizeBytes = utf8Length(name)
   if (sizeBytes > limit) {
-    throw new SkeinError('invalid_key', `the ${what} has ${sizeBytes} bytes, over the limit of ${limit}`, {
+    throw new SkeinError('invalid_key', `the ${label} has ${sizeBytes} bytes, over the limit of ${limit}`, {
       sizeBytes,
       limit,
     })

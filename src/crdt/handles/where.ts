@@ -25,11 +25,11 @@ export function checkLimit(limit: number = Infinity): number {
   throw new SkeinError('invalid_argument', 'limit must be a whole number above 0')
 }
 
-/** Only records have fields. */
-export function fits(where: Where, type: string, value: unknown): boolean {
+/** Reports whether an entry matches a filter. Only records can match a non-empty filter. */
+export function matchesWhere(where: Where, type: string, value: unknown): boolean {
   const fields = Object.entries(where)
   if (fields.length === 0) return true
-  return type === 'record' && fields.every(([field, wanted]) => valueAt(value, field.split('.')) === wanted)
+  return type === 'record' && fields.every(([field, expected]) => valueAt(value, field.split('.')) === expected)
 }
 
 function valueAt(value: unknown, path: readonly string[]): unknown {

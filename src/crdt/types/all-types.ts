@@ -46,8 +46,8 @@ export function typeOf(id: TypeId): CrdtType | undefined {
   return byId.get(id)
 }
 
-/** The sibling that may stand for all others in a cell of that type. */
-export function foremost(id: TypeId, siblings: Siblings): Sibling | undefined {
+/** Returns the sibling that represents a cell of this type. */
+export function winningSibling(id: TypeId, siblings: Siblings): Sibling | undefined {
   return typeOf(id)?.foremost?.(siblings) ?? newest(siblings)
 }
 
@@ -55,24 +55,27 @@ export function typeNamed(name: string): CrdtType | undefined {
   return byName.get(name)
 }
 
-/** Looks up a name that came from outside. Throws if there is no such type. */
-export function typeCalled(name: unknown): CrdtType {
+/** Looks up a type by an untrusted name. Throws `unknown_type` if there is none. */
+export function requireType(name: unknown): CrdtType {
   const type = typeof name === 'string' ? typeNamed(name) : undefined
   if (type !== undefined) return type
-  throw unknown(`there is no type ${String(name)}`, [...byName.keys()])
+  throw unknownTypeError(`there is no type ${String(name)}`, [...byName.keys()])
 }
 
-export function operationCalled({ name, operations }: CrdtType, called: string): TypeOperation {
-  const operation = Object.hasOwn(operations, called) ? operations[called] : undefined
+export function requireOperation({ name, operations }: CrdtType, operationName: string): TypeOperation {
+  const operation = Object.hasOwn(operations, operationName) ? operations[operationName] : undefined
   if (operation !== undefined) return operation
-  throw unknown(`${name} has no operation ${called}`, Object.keys(operations))
+  throw unknownTypeError(`${name} has no operation ${operationName}`, Object.keys(operations))
 }
 
-function unknown(what: string, known: readonly string[]): SkeinError {
-  return new SkeinError('unknown_type', `${what}; there are ${known.join(', ')}`, { known })
+function unknownTypeError(problem: string, known: readonly string[]): SkeinError {
+  return new SkeinError('unknown_type', `${problem}; there are ${known.join(', ')}`, { known })
 }
 
-/** Whether a write concerns an account or a fence, so that its delta must be on the disk before it leaves the node. */
+/**
+ * Reports whether any write concerns an account or a fence, so that its delta must be durable before it leaves the
+ * node.
+ */
 export function leavesFromDisk(writes: readonly { readonly type: TypeId }[]): boolean {
   return writes.some(({ type }) => typeOf(type)?.leavesFromDisk === true)
 }

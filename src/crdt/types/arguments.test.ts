@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import {
   choiceArgument,
   fieldsArgument,
-  has,
+  hasArgument,
   integerArgument,
   keyArgument,
   listArgument,
@@ -54,8 +54,8 @@ test('arguments of the right kind are returned', () => {
   expect(fieldsArgument({ n: Object.create(null) as object }, 'n')).toEqual({})
   expect([...valueArgument({ n: null }, 'n')]).toEqual([0xc0])
   expect(valueArguments({ n: [1, 'a'] }, 'n').map((item) => [...item])).toEqual([[1], [0xa1, 0x61]])
-  expect(has({ n: null }, 'n')).toBe(true)
-  expect(has({}, 'n')).toBe(false)
+  expect(hasArgument({ n: null }, 'n')).toBe(true)
+  expect(hasArgument({}, 'n')).toBe(false)
 })
 
 test('the message shows what was given, in short form', () => {

@@ -1,27 +1,30 @@
 /**
- * The checks for the arguments of every operation, which come from programs, HTTP and the command line. Each function
- * returns a value of the kind that its name says, or throws `invalid_argument` with the name of the argument. The
- * content of a value is checked where it is encoded (base/msgpack.ts), not here.
+ * Validators for the arguments of every operation, which come from applications, HTTP and the command line. Each
+ * function returns a value of the kind that its name says, or throws `invalid_argument` with the name of the argument.
+ * The content of a value is validated where it is encoded (base/msgpack.ts), not here.
  */
 import { SkeinError } from '../../base/errors.ts'
 import { encodeValue } from '../../base/msgpack.ts'
 
 export type Arguments = Readonly<Record<string, unknown>>
 
-/** The error for an invalid argument. Types use it for their own checks too: invalid('at', 'a whole number from 0', -1). */
-export function invalidArgument(name: string, expected: string, given: unknown): SkeinError {
-  const what = given === undefined ? 'it is missing' : `not ${described(given)}`
-  return new SkeinError('invalid_argument', `${name} must be ${expected}, ${what}`, { argument: name })
+/**
+ * Returns the error for an invalid argument. Types also use it for their own checks: `invalidArgument('at', 'a whole
+ * number from 0', -1)`.
+ */
+export function invalidArgument(name: string, expected: string, actual: unknown): SkeinError {
+  const detail = actual === undefined ? 'it is missing' : `not ${describeValue(actual)}`
+  return new SkeinError('invalid_argument', `${name} must be ${expected}, ${detail}`, { argument: name })
 }
 
-function described(given: unknown): string {
-  if (given === null) return 'null'
-  if (typeof given === 'string') return given.length > 40 ? 'a string' : JSON.stringify(given)
-  if (typeof given === 'number' || typeof given === 'boolean') return String(given)
-  if (typeof given === 'bigint') return `${given}n`
-  if (Array.isArray(given)) return `an array of ${given.length}`
-  if (typeof given !== 'object') return `a ${typeof given}`
-  const kind = isFields(given) ? undefined : (given.constructor as { readonly name?: string } | undefined)?.name
+function describeValue(value: unknown): string {
+  if (value === null) return 'null'
+  if (typeof value === 'string') return value.length > 40 ? 'a string' : JSON.stringify(value)
+  if (typeof value === 'number' || typeof value === 'boolean') return String(value)
+  if (typeof value === 'bigint') return `${value}n`
+  if (Array.isArray(value)) return `an array of ${value.length}`
+  if (typeof value !== 'object') return `a ${typeof value}`
+  const kind = isFields(value) ? undefined : (value.constructor as { readonly name?: string } | undefined)?.name
   return kind ? `a ${kind}` : 'an object'
 }
 
@@ -31,7 +34,7 @@ function argument(args: Arguments, name: string): unknown {
 }
 
 /** Whether the argument was given. Null counts as given. */
-export function has(args: Arguments, name: string): boolean {
+export function hasArgument(args: Arguments, name: string): boolean {
   return argument(args, name) !== undefined
 }
 
@@ -41,16 +44,16 @@ interface Range {
 }
 
 export function integerArgument(args: Arguments, name: string, range: Range = {}): number {
-  const given = argument(args, name)
+  const value = argument(args, name)
   const { min = -Number.MAX_SAFE_INTEGER, max = Number.MAX_SAFE_INTEGER } = range
-  if (typeof given !== 'number' || !Number.isSafeInteger(given) || given < min || given > max) {
-    throw invalidArgument(name, `a whole number${bounds(range)}`, given)
+  if (typeof value !== 'number' || !Number.isSafeInteger(value) || value < min || value > max) {
+    throw invalidArgument(name, `a whole number${rangeText(range)}`, value)
   }
   // Turns -0 into 0.
-  return given === 0 ? 0 : given
+  return value === 0 ? 0 : value
 }
 
-function bounds({ min, max }: Range): string {
+function rangeText({ min, max }: Range): string {
   if (min !== undefined && max !== undefined) return ` from ${min} to ${max}`
   if (min !== undefined) return ` from ${min}`
   return max === undefined ? '' : ` up to ${max}`
@@ -58,59 +61,54 @@ function bounds({ min, max }: Range): string {
 
 /** Well-formed text, which may be empty. */
 export function textArgument(args: Arguments, name: string): string {
-  const given = argument(args, name)
-  if (typeof given !== 'string' || !given.isWellFormed()) throw invalidArgument(name, 'a well-formed string', given)
-  return given
+  const value = argument(args, name)
+  if (typeof value !== 'string' || !value.isWellFormed()) throw invalidArgument(name, 'a well-formed string', value)
+  return value
 }
 
 /** A name: well-formed text that is not empty. */
 export function keyArgument(args: Arguments, name: string): string {
-  const given = argument(args, name)
-  if (typeof given !== 'string' || given === '' || !given.isWellFormed()) {
-    throw invalidArgument(name, 'a well-formed string that is not empty', given)
+  const value = argument(args, name)
+  if (typeof value !== 'string' || value === '' || !value.isWellFormed()) {
+    throw invalidArgument(name, 'a well-formed string that is not empty', value)
   }
-  return given
+  return value
 }
 
-export function choiceArgument<T extends string>(
-  args: Arguments,
-  name: string,
-  choices: readonly T[],
-  otherwise: T,
-): T {
-  const given = argument(args, name)
-  if (given === undefined) return otherwise
-  for (const one of choices) if (given === one) return one
-  throw invalidArgument(name, `one of ${choices.join(', ')}`, given)
+export function choiceArgument<T extends string>(args: Arguments, name: string, choices: readonly T[], fallback: T): T {
+  const value = argument(args, name)
+  if (value === undefined) return fallback
+  for (const choice of choices) if (value === choice) return choice
+  throw invalidArgument(name, `one of ${choices.join(', ')}`, value)
 }
 
 export function listArgument(args: Arguments, name: string): readonly unknown[] {
-  const given = argument(args, name)
-  if (!Array.isArray(given)) throw invalidArgument(name, 'an array', given)
-  return given
+  const value = argument(args, name)
+  if (!Array.isArray(value)) throw invalidArgument(name, 'an array', value)
+  return value
 }
 
 export function fieldsArgument(args: Arguments, name: string): Readonly<Record<string, unknown>> {
-  const given = argument(args, name)
-  if (!isFields(given)) throw invalidArgument(name, 'a plain object', given)
-  return given
+  const value = argument(args, name)
+  if (!isFields(value)) throw invalidArgument(name, 'a plain object', value)
+  return value
 }
 
 /**
  * The same rule as in base/msgpack.ts: no arrays, bytes or class instances. Plain objects of another realm are
  * accepted.
  */
-export function isFields(given: unknown): given is Readonly<Record<string, unknown>> {
-  if (typeof given !== 'object' || given === null || Array.isArray(given)) return false
-  const prototype: unknown = Object.getPrototypeOf(given)
+export function isFields(value: unknown): value is Readonly<Record<string, unknown>> {
+  if (typeof value !== 'object' || value === null || Array.isArray(value)) return false
+  const prototype: unknown = Object.getPrototypeOf(value)
   return prototype === null || prototype === Object.prototype || Object.getPrototypeOf(prototype) === null
 }
 
 /** The canonical bytes of any value. Null is a value, undefined is not. */
 export function valueArgument(args: Arguments, name: string): Uint8Array {
-  const given = argument(args, name)
-  if (given === undefined) throw invalidArgument(name, 'a value', given)
-  return encodeValue(given)
+  const value = argument(args, name)
+  if (value === undefined) throw invalidArgument(name, 'a value', value)
+  return encodeValue(value)
 }
 
 /** The canonical bytes of each value in an array. */

@@ -5,7 +5,7 @@ import { describe, expect, test } from 'vitest'
 import { utf8 } from '../../base/bytes.ts'
 import { limits } from '../../base/limits.ts'
 import { prng, type Prng } from '../../base/prng.ts'
-import { checkChunks, objectDepth, type ChangeChunk } from './automerge-check.ts'
+import { checkChunks, maxObjectDepth, type ChangeChunk } from './automerge-check.ts'
 import { editing } from '../../../test/support/crdt/types/automerge-edits.test-model.ts'
 import { automergeDoc, doc } from './doc.ts'
 import { Replica } from '../../../test/support/crdt/types/documents.test-model.ts'
@@ -233,11 +233,11 @@ describe('the check', () => {
       }))
       return A.encodeChange({ actor: 'aa', seq: 1, startOp: 1, time: 0, deps: [], message: null, author: null, ops })
     }
-    expect(why(nested(objectDepth))).toBe('accepted')
-    expect(why(nested(objectDepth + 1))).toBe('objects nested too deep')
+    expect(why(nested(maxObjectDepth))).toBe('accepted')
+    expect(why(nested(maxObjectDepth + 1))).toBe('objects nested too deep')
     const deep = nested(20_000)
     expect(cost(100, () => why(deep))).toBeLessThan(100)
-    const [whole] = A.applyChanges(A.init(), [nested(objectDepth + 1)])
+    const [whole] = A.applyChanges(A.init(), [nested(maxObjectDepth + 1)])
     expect(why(A.save(whole))).toBe('objects nested too deep')
   })
 

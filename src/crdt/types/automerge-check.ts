@@ -1,43 +1,50 @@
 /**
- * Checks Automerge chunks from outside (version 1 of the binary format) before Automerge reads them. Automerge's own decoder is Rust in
- * WebAssembly and answers most invalid input with an error. But two bytes can claim a run of 2^40 values, and contradictory values make
- * it panic in the middle of a document.
+ * Validates untrusted Automerge chunks (binary format version 1) before Automerge reads them. Automerge's own decoder,
+ * Rust compiled to WebAssembly, returns an error for most invalid input. However, two bytes can declare a run of 2^40
+ * values, and inconsistent values make it panic partway through a document.
  *
- * The verdict depends only on the bytes. The check takes linear time in them and in what their compressed parts inflate to, which is
- * limited. Of a change, it compares the columns value by value: all have the same number of rows, each name refers to a listed actor and
- * an earlier operation, and each operation has the parts that its kind needs. Whether the named objects exist depends on the document, so
- * doc-copy.ts checks that. Of a document chunk (the form of our snapshots), it checks the frame and the number of rows. Automerge itself
- * compares the changes in it with their hashes.
+ * The result depends only on the bytes. Validation is linear in the input and in its inflated size, which is bounded.
+ * For a change chunk, the columns are cross-checked value by value: all have the same row count, every operation id
+ * refers to a listed actor and an earlier operation, and every operation has the fields that its action requires.
+ * Whether the referenced objects exist depends on the document, so doc-copy.ts checks that. For a document chunk (the
+ * format of our snapshots), only the framing and row counts are checked; Automerge itself verifies the contained
+ * changes against their hashes.
  */
-import { joined, toHex } from '../../base/bytes.ts'
+import { concatBytes, toHex } from '../../base/bytes.ts'
 import { limits } from '../../base/limits.ts'
 import type { Value } from '../../base/value.ts'
 import {
   ChunkReader,
   claimedRows,
-  column,
+  decodeColumn,
   columnData,
   columnSpecs,
   inflate,
-  inflatedBytes,
+  maxInflatedBytes,
   noBytes,
   spec,
-  strings,
+  decodeStringColumn,
 } from './automerge-columns.ts'
 import type { Columns, InflateBudget, NumberColumn } from './automerge-columns.ts'
-import { refuse, unlessRefused, type RefusedBytes } from '../../base/bounded-reader.ts'
+import { rejectBytes, catchRejection, type RejectedBytes } from '../../base/bounded-reader.ts'
 import { sha256 } from './sha256.ts'
 
-/** Rows of a document chunk: operations of a whole history. A guess; Automerge takes some 100 bytes for each. */
-const documentRows = 2 * limits.documentItems
-/** Objects in objects. Automerge needs 20 s for a change of 10 KB that nests 5,000. A guess: far beyond any document. */
-export const objectDepth = 100
+/**
+ * Maximum rows in a document chunk, which holds the operations of an entire history. Untuned; Automerge uses about 100
+ * bytes per row.
+ */
+const maxDocumentRows = 2 * limits.documentItems
+/**
+ * Maximum object nesting depth. Automerge takes 20 s to apply a 10 KB change nested 5,000 deep. Untuned, but far beyond
+ * any real document.
+ */
+export const maxObjectDepth = 100
 export const tooDeep = 'objects nested too deep'
 export const tooMany = 'more operations than so few bytes may make'
 /** Automerge counts operations in 32 bits. One bit stays unused. */
 const maxCounter = 2 ** 31 - 1
 
-/** A map (keyed), or a list or text. Its name is that of the operation that created it: `counter@actor`. */
+/** Describes a map (`keyed`), list or text. `name` is the id of the operation that created it: `counter@actor`. */
 export interface ObjectFacts {
   readonly name: string
   readonly keyed: boolean
@@ -50,7 +57,7 @@ interface Target {
   readonly name: string
   /** Whether the change writes to the object by key, not by position. */
   readonly keyed: boolean
-  /** The objects that the change creates below this one. Their depth counts from this one. */
+  /** The objects that the change creates below this one, with depths relative to it. */
   readonly made: readonly ObjectFacts[]
 }
 
@@ -67,7 +74,7 @@ export interface ChangeChunk {
   /** The objects that the change creates below the root, except those below a target. */
   readonly made: readonly ObjectFacts[]
   readonly targets: readonly Target[]
-  /** Roughly the memory that the change takes in a document. See `memoryOf`. */
+  /** Approximate memory that the change occupies in a document. See `documentMemory`. */
   readonly memoryBytes: number
 }
 
@@ -82,9 +89,10 @@ export interface DocumentChunk {
 export type Chunk = ChangeChunk | DocumentChunk
 
 /**
- * Bytes of memory that a document takes for these operations, in the WebAssembly module and in objects, after it was read. Measured in
- * Automerge 3.5.0 over documents of 20,000 operations, and right within a third: a null in a list takes 240, a letter of a text 170, an
- * empty list in a list 680, a field of a map 630, a change of one letter 400. Only a short string that is no text takes twice the result.
+ * Estimates the bytes of memory (WebAssembly heap plus JavaScript objects) that these operations occupy in a document
+ * once it has been read. Measured with Automerge 3.5.0 on documents of 20,000 operations, and accurate to within a
+ * third: a null in a list takes 240, a character of text 170, an empty list in a list 680, a map field 630, a
+ * one-character change 400. The exception is a short non-text string, which takes twice the estimate.
  */
 export function documentMemory(changes: number, operations: number, objects: number, keyed: number): number {
   return 200 * (changes + operations) + 450 * objects + 400 * keyed
@@ -92,7 +100,7 @@ export function documentMemory(changes: number, operations: number, objects: num
 
 const valueKind = { string: 6, bytes: 7, timestamp: 9 } as const
 
-/** Checks the bytes of values. `kinds` has the kind and the length of each. */
+/** Validates the raw value column. `kinds` gives the type and length of each value. */
 function checkValues(raw: ChunkReader, kinds: NumberColumn): void {
   for (const meta of kinds) {
     const kind = (meta ?? 0) % 16
@@ -102,21 +110,21 @@ function checkValues(raw: ChunkReader, kinds: NumberColumn): void {
       continue
     }
     const part = raw.take(length)
-    if (kind > valueKind.timestamp) refuse('a value of an unknown kind')
+    if (kind > valueKind.timestamp) rejectBytes('a value of an unknown kind')
     if (kind === valueKind.bytes) continue
-    if (kind === 5 ? length !== 8 : kind <= 2 && length > 0) refuse('a value of the wrong length')
+    if (kind === 5 ? length !== 8 : kind <= 2 && length > 0) rejectBytes('a value of the wrong length')
     if (kind <= 2 || kind === 5) continue
     part.wide()
-    if (!part.done) refuse('a value of the wrong length')
+    if (!part.done) rejectBytes('a value of the wrong length')
   }
-  if (!raw.done) refuse('values that nobody names')
+  if (!raw.done) rejectBytes('values that nobody names')
 }
 
 const changeColumns: ReadonlySet<number> = new Set(Object.values(spec))
 /** Each change of a document chunk has an actor. */
 const changeActor = 0x01
 const knownColumns = new Set<number>([changeActor, 0x03, 0x13, 0x23, 0x35, 0x40, 0x43, spec.valueMeta, spec.value])
-/** The name of an operation in a document chunk. In a change it follows from the row. */
+/** Columns that hold an operation's id in a document chunk. In a change chunk, the id is implied by the row. */
 const operationName = { actor: 0x21, counter: 0x23 } as const
 const { predCount: _count, predActor: _actor, predCounter: _counter, ...sharedColumns } = spec
 const documentOperationColumns: ReadonlySet<number> = new Set([
@@ -129,32 +137,32 @@ const documentOperationColumns: ReadonlySet<number> = new Set([
 
 const action = { makeMap: 0, makeList: 2, delete: 3, makeText: 4, increment: 5, makeTable: 6, mark: 7 } as const
 
-/** Whether the object that an action creates has keys. Undefined if it creates none. */
-function keyedBy(what: number | null | undefined): boolean | undefined {
-  if (what === action.makeMap) return true
-  return what === action.makeList || what === action.makeText ? false : undefined
+/** Reports whether the object that an action creates is keyed. Returns undefined if the action creates no object. */
+function keyedBy(actionCode: number | null | undefined): boolean | undefined {
+  if (actionCode === action.makeMap) return true
+  return actionCode === action.makeList || actionCode === action.makeText ? false : undefined
 }
 
-function checkAction(what: number | null | undefined): number {
-  if (typeof what === 'number' && what <= action.mark && what !== action.makeTable) return what
-  return refuse('an operation of an unknown kind')
+function checkAction(actionCode: number | null | undefined): number {
+  if (typeof actionCode === 'number' && actionCode <= action.mark && actionCode !== action.makeTable) return actionCode
+  return rejectBytes('an operation of an unknown kind')
 }
 
-/** The operations of a change by column, with a value for each operation in every column. */
+/** Decodes the operation columns of a change. Every column has one value per operation. */
 function operationColumns(columns: Columns) {
-  const actions = column(columns.get(spec.action) ?? noBytes, spec.action, limits.documentItems)
-  const read = (which: number, rows: number = actions.length): NumberColumn =>
-    column(columns.get(which) ?? noBytes, which, rows)
+  const actions = decodeColumn(columns.get(spec.action) ?? noBytes, spec.action, limits.documentItems)
+  const read = (columnId: number, rows: number = actions.length): NumberColumn =>
+    decodeColumn(columns.get(columnId) ?? noBytes, columnId, rows)
   const inserts = read(spec.insert)
-  if (inserts.length !== actions.length) refuse('operations that say not if they insert')
+  if (inserts.length !== actions.length) rejectBytes('operations that say not if they insert')
   const predCounts = read(spec.predCount)
   let preds = 0
-  for (const some of predCounts) {
-    preds += some ?? refuse('a number of predecessors that is null')
-    if (preds > limits.documentItems) refuse('too many predecessors')
+  for (const count of predCounts) {
+    preds += count ?? rejectBytes('a number of predecessors that is null')
+    if (preds > limits.documentItems) rejectBytes('too many predecessors')
   }
   const [predActors, predCounters] = [read(spec.predActor, preds), read(spec.predCounter, preds)]
-  if (predActors.length !== preds || predCounters.length !== preds) refuse('predecessors that are missing')
+  if (predActors.length !== preds || predCounters.length !== preds) rejectBytes('predecessors that are missing')
   return {
     actions,
     inserts,
@@ -162,7 +170,7 @@ function operationColumns(columns: Columns) {
     objectCounters: read(spec.objectCounter),
     keyActors: read(spec.keyActor),
     keyCounters: read(spec.keyCounter),
-    keys: strings(columns.get(spec.keyString) ?? noBytes, actions.length),
+    keys: decodeStringColumn(columns.get(spec.keyString) ?? noBytes, actions.length),
     kinds: read(spec.valueMeta),
     predCounts,
     predActors,
@@ -170,8 +178,8 @@ function operationColumns(columns: Columns) {
   }
 }
 
-/** Where an operation writes: the list for the objects that it creates, and the depth there. */
-interface Place {
+/** The object that an operation writes to: its depth, and the list that collects the objects created below it. */
+interface Container {
   readonly into: ObjectFacts[]
   readonly depth: number
 }
@@ -181,46 +189,54 @@ function checkOperations(
   actors: readonly string[],
   startOp: number,
 ): Pick<ChangeChunk, 'maxOp' | 'memoryBytes' | 'made' | 'targets'> {
-  const all = operationColumns(columns)
-  const { actions, keys, kinds, predActors, predCounters } = all
+  const ops = operationColumns(columns)
+  const { actions, keys, kinds, predActors, predCounters } = ops
   checkValues(columns.get(spec.value) ?? noBytes, kinds)
-  column(columns.get(spec.expand) ?? noBytes, spec.expand, actions.length)
-  column(columns.get(spec.markName) ?? noBytes, spec.markName, actions.length)
+  decodeColumn(columns.get(spec.expand) ?? noBytes, spec.expand, actions.length)
+  decodeColumn(columns.get(spec.markName) ?? noBytes, spec.markName, actions.length)
 
-  /** Checks the name of an operation before `own`, and returns its counter. It is in this change from `startOp` on. */
-  const earlier = (counter: number | null | undefined, actor: number | null | undefined, own: number): number => {
-    if (typeof counter !== 'number' || typeof actor !== 'number') return refuse('half a name')
-    if (actor >= actors.length) refuse('an actor that is not listed')
-    if (counter < 1 || counter >= own || (counter >= startOp && actor !== 0)) refuse('a name of no earlier operation')
+  /**
+   * Validates a reference to an operation that precedes `own`, and returns its counter. Counters from `startOp` on
+   * belong to this change.
+   */
+  const checkReference = (
+    counter: number | null | undefined,
+    actor: number | null | undefined,
+    own: number,
+  ): number => {
+    if (typeof counter !== 'number' || typeof actor !== 'number') return rejectBytes('half a name')
+    if (actor >= actors.length) rejectBytes('an actor that is not listed')
+    if (counter < 1 || counter >= own || (counter >= startOp && actor !== 0))
+      rejectBytes('a name of no earlier operation')
     return counter
   }
-  const root: Place = { into: [], depth: 0 }
-  const targets = new Map<string, { readonly keyed: boolean; readonly place: Place }>()
-  const places = new Map<number, Place>()
+  const root: Container = { into: [], depth: 0 }
+  const targets = new Map<string, { readonly keyed: boolean; readonly place: Container }>()
+  const containers = new Map<number, Container>()
   let pred = 0
-  for (const [row, given] of actions.entries()) {
+  for (const [row, rawAction] of actions.entries()) {
     const own = startOp + row
-    const what = checkAction(given)
+    const actionCode = checkAction(rawAction)
     const keyed = typeof keys[row] === 'string'
-    const inserted = all.inserts[row] === 1
-    const keyCounter = all.keyCounters[row] ?? null
-    const keyActor = all.keyActors[row] ?? null
+    const inserted = ops.inserts[row] === 1
+    const keyCounter = ops.keyCounters[row] ?? null
+    const keyActor = ops.keyActors[row] ?? null
     if (keyed) {
-      if (keyCounter !== null || keyActor !== null) refuse('two keys')
-      if (inserted) refuse('an insertion under a key')
+      if (keyCounter !== null || keyActor !== null) rejectBytes('two keys')
+      if (inserted) rejectBytes('an insertion under a key')
     } else if (keyCounter === 0 && keyActor === null) {
-      if (!inserted) refuse('a write to the head of a list')
-    } else earlier(keyCounter, keyActor, own)
+      if (!inserted) rejectBytes('a write to the head of a list')
+    } else checkReference(keyCounter, keyActor, own)
 
-    const objectActor = all.objectActors[row] ?? null
-    const objectCounter = all.objectCounters[row] ?? null
+    const objectActor = ops.objectActors[row] ?? null
+    const objectCounter = ops.objectCounters[row] ?? null
     let place = root
     if (objectActor === null && objectCounter === null) {
-      if (!keyed) refuse('a position in the root')
+      if (!keyed) rejectBytes('a position in the root')
     } else {
-      const counter = earlier(objectCounter, objectActor, own)
+      const counter = checkReference(objectCounter, objectActor, own)
       let isKeyed = keyedBy(actions[counter - startOp])
-      if (counter >= startOp) place = places.get(counter) ?? root
+      if (counter >= startOp) place = containers.get(counter) ?? root
       else {
         const name = `${counter}@${actors[objectActor as number] as string}`
         let target = targets.get(name)
@@ -228,28 +244,29 @@ function checkOperations(
         isKeyed = target.keyed
         place = target.place
       }
-      if (isKeyed !== keyed) refuse('a key in a list, or a position in a map')
+      if (isKeyed !== keyed) rejectBytes('a key in a list, or a position in a map')
     }
 
-    const before = all.predCounts[row] ?? 0
-    for (let left = before; left > 0; left--, pred++) earlier(predCounters[pred], predActors[pred], own)
-    const changesSomething = what === action.delete || what === action.increment
-    if (inserted && (before > 0 || changesSomething)) refuse('an insertion over something')
-    if (what === action.mark && !inserted) refuse('a mark that is no insertion')
-    if (before === 0 && changesSomething) refuse('a change of nothing')
+    const predCount = ops.predCounts[row] ?? 0
+    for (let left = predCount; left > 0; left--, pred++) checkReference(predCounters[pred], predActors[pred], own)
+    const changesSomething = actionCode === action.delete || actionCode === action.increment
+    if (inserted && (predCount > 0 || changesSomething)) rejectBytes('an insertion over something')
+    if (actionCode === action.mark && !inserted) rejectBytes('a mark that is no insertion')
+    if (predCount === 0 && changesSomething) rejectBytes('a change of nothing')
     const kind = (kinds[row] ?? 0) % 16
-    if (what === action.increment && kind !== 3 && kind !== 4) refuse('an increment by no number')
-    const made = keyedBy(what)
-    if ((what === action.delete || made !== undefined) && kind > 0) refuse('a value where none belongs')
-    if (made === undefined) continue
+    if (actionCode === action.increment && kind !== 3 && kind !== 4) rejectBytes('an increment by no number')
+    const createsKeyed = keyedBy(actionCode)
+    if ((actionCode === action.delete || createsKeyed !== undefined) && kind > 0)
+      rejectBytes('a value where none belongs')
+    if (createsKeyed === undefined) continue
     const depth = place.depth + 1
-    if (depth > objectDepth) refuse(tooDeep)
-    place.into.push({ name: `${own}@${actors[0] as string}`, keyed: made, depth })
-    places.set(own, { into: place.into, depth })
+    if (depth > maxObjectDepth) rejectBytes(tooDeep)
+    place.into.push({ name: `${own}@${actors[0] as string}`, keyed: createsKeyed, depth })
+    containers.set(own, { into: place.into, depth })
   }
   return {
     maxOp: startOp + actions.length - 1,
-    memoryBytes: documentMemory(1, actions.length, places.size, keys.filter((key) => key !== null).length),
+    memoryBytes: documentMemory(1, actions.length, containers.size, keys.filter((key) => key !== null).length),
     made: root.into,
     targets: [...targets].map(([name, { keyed, place }]) => ({ name, keyed, made: place.into })),
   }
@@ -261,7 +278,7 @@ interface ChangeParts extends Pick<ChangeChunk, 'deps' | 'seq' | 'startOp'> {
   readonly columns: Columns
 }
 
-function changeParts(contents: ChunkReader): ChangeParts {
+function parseChangeParts(contents: ChunkReader): ChangeParts {
   const deps = contents.hashes()
   const actor = contents.actor()
   const seq = contents.uint()
@@ -269,30 +286,30 @@ function changeParts(contents: ChunkReader): ChangeParts {
   contents.wide() // time
   contents.string() // message
   const actors: ChangeParts['actors'] = [actor, ...Array.from({ length: contents.count() }, () => contents.actor())]
-  if (new Set(actors).size < actors.length) refuse('an actor listed twice')
+  if (new Set(actors).size < actors.length) rejectBytes('an actor listed twice')
   const specs = columnSpecs(contents, changeColumns, false)
   // Automerge reserves the bytes after the columns for later versions.
   return { deps, seq, startOp, actors, columns: columnData(contents, specs, { left: 0 }) }
 }
 
-function changeChunk(
+function parseChangeChunk(
   bytes: Uint8Array,
   contents: ChunkReader,
   hash: string,
   allowance: Allowance | undefined,
 ): ChangeChunk {
-  const { deps, seq, startOp, actors, columns } = changeParts(contents)
-  if (seq < 1 || seq > maxCounter || startOp < 1) refuse('a sequence out of range')
+  const { deps, seq, startOp, actors, columns } = parseChangeParts(contents)
+  if (seq < 1 || seq > maxCounter || startOp < 1) rejectBytes('a sequence out of range')
   if (allowance !== undefined) {
     allowance.operations -= claimedRows(columns.get(spec.action) ?? noBytes)
-    if (allowance.operations < 0) refuse(tooMany)
+    if (allowance.operations < 0) rejectBytes(tooMany)
   }
   const operations = checkOperations(columns, actors, startOp)
-  if (operations.maxOp > maxCounter) refuse('an operation out of range')
+  if (operations.maxOp > maxCounter) rejectBytes('an operation out of range')
   return { kind: 'change', bytes, hash, deps, actor: actors[0], seq, startOp, ...operations }
 }
 
-/** One operation of a change. Names have the form `counter@actor`. */
+/** One operation of a change. Operation ids have the form `counter@actor`. */
 interface Operation {
   readonly name: string
   /** The object that the operation writes to: `_root`, or the name of the operation that created the object. */
@@ -304,41 +321,41 @@ interface Operation {
   readonly inserted: boolean
   readonly does: 'set' | 'map' | 'list' | 'text' | 'delete' | 'increment' | 'mark'
   readonly value: Value
-  /** The operations in the same place that the writer had seen, and that this one replaces. */
+  /** The predecessors: operations at the same key or element that the writer had seen and that this one overwrites. */
   readonly over: readonly string[]
 }
 
-/** What each action does, by its number. Tables are refused. */
+/** Action names, indexed by action code. Tables are rejected during validation. */
 const actionNames = ['map', 'set', 'list', 'delete', 'text', 'increment', 'set', 'mark'] as const
 
 export function operationsOf({ bytes }: ChangeChunk): readonly Operation[] {
   const frame = new ChunkReader(bytes, 9)
-  const { startOp, actors, columns } = changeParts(frame.take(frame.uint()))
-  const all = operationColumns(columns)
+  const { startOp, actors, columns } = parseChangeParts(frame.take(frame.uint()))
+  const ops = operationColumns(columns)
   const raw = columns.get(spec.value) ?? noBytes
   const name = (counter: number | null | undefined, actor: number | null | undefined): string | undefined =>
     typeof counter === 'number' && typeof actor === 'number' ? `${counter}@${actors[actor] ?? ''}` : undefined
   let pred = 0
-  return all.actions.map((what, row): Operation => {
+  return ops.actions.map((actionCode, row): Operation => {
     const over: string[] = []
-    for (let left = all.predCounts[row] ?? 0; left > 0; left--, pred++) {
-      over.push(name(all.predCounters[pred], all.predActors[pred]) ?? '')
+    for (let left = ops.predCounts[row] ?? 0; left > 0; left--, pred++) {
+      over.push(name(ops.predCounters[pred], ops.predActors[pred]) ?? '')
     }
     return {
       name: `${startOp + row}@${actors[0]}`,
-      object: name(all.objectCounters[row], all.objectActors[row]) ?? '_root',
-      key: all.keys[row] ?? undefined,
-      element: name(all.keyCounters[row], all.keyActors[row]),
-      inserted: all.inserts[row] === 1,
-      does: actionNames[what ?? 1] ?? 'set',
-      value: valueIn(raw, all.kinds[row] ?? 0),
+      object: name(ops.objectCounters[row], ops.objectActors[row]) ?? '_root',
+      key: ops.keys[row] ?? undefined,
+      element: name(ops.keyCounters[row], ops.keyActors[row]),
+      inserted: ops.inserts[row] === 1,
+      does: actionNames[actionCode ?? 1] ?? 'set',
+      value: decodeScalar(raw, ops.kinds[row] ?? 0),
       over,
     }
   })
 }
 
-/** Counters and times become numbers. */
-function valueIn(raw: ChunkReader, meta: number): Value {
+/** Decodes one value. Counters and timestamps become numbers. */
+function decodeScalar(raw: ChunkReader, meta: number): Value {
   const length = Math.floor(meta / 16)
   const kind = meta % 16
   if (kind === valueKind.string) return raw.string(length)
@@ -351,36 +368,36 @@ function valueIn(raw: ChunkReader, meta: number): Value {
 
 /** The objects that a document's operations create, each with its depth. */
 function objectsOf(columns: ReadonlyMap<number, NumberColumn>, actors: readonly string[]): ObjectFacts[] {
-  const made = new Map<string, { readonly parent: string; readonly keyed: boolean; depth: number }>()
+  const objects = new Map<string, { readonly parent: string; readonly keyed: boolean; depth: number }>()
   const nameAt = (row: number, counters: number, ids: number): string =>
     `${columns.get(counters)?.[row] ?? 0}@${actors[columns.get(ids)?.[row] ?? -1] ?? ''}`
-  for (const [row, what] of (columns.get(spec.action) ?? []).entries()) {
-    const keyed = keyedBy(checkAction(what))
+  for (const [row, actionCode] of (columns.get(spec.action) ?? []).entries()) {
+    const keyed = keyedBy(checkAction(actionCode))
     if (keyed === undefined) continue
     const parent = nameAt(row, spec.objectCounter, spec.objectActor)
-    made.set(nameAt(row, operationName.counter, operationName.actor), { parent, keyed, depth: 0 })
+    objects.set(nameAt(row, operationName.counter, operationName.actor), { parent, keyed, depth: 0 })
   }
-  return [...made].map(([name, facts]) => {
+  return [...objects].map(([name, facts]) => {
     let depth = 1
-    for (let above = made.get(facts.parent); above !== undefined; above = made.get(above.parent)) {
-      if (++depth > objectDepth) refuse(tooDeep)
-      if (above.depth > 0) {
-        depth += above.depth - 1
+    for (let ancestor = objects.get(facts.parent); ancestor !== undefined; ancestor = objects.get(ancestor.parent)) {
+      if (++depth > maxObjectDepth) rejectBytes(tooDeep)
+      if (ancestor.depth > 0) {
+        depth += ancestor.depth - 1
         break
       }
     }
-    if (depth > objectDepth) refuse(tooDeep)
+    if (depth > maxObjectDepth) rejectBytes(tooDeep)
     facts.depth = depth
     return { name, keyed: facts.keyed, depth }
   })
 }
 
-function documentChunk(bytes: Uint8Array, contents: ChunkReader): DocumentChunk {
+function parseDocumentChunk(bytes: Uint8Array, contents: ChunkReader): DocumentChunk {
   const actors = Array.from({ length: contents.count() }, () => contents.actor())
   const heads = contents.hashes()
   const changes = columnSpecs(contents, knownColumns, true)
   const operations = columnSpecs(contents, documentOperationColumns, true)
-  const budget = { left: inflatedBytes }
+  const budget = { left: maxInflatedBytes }
   const changeCount = documentColumns(columnData(contents, changes, budget), [0x43]).get(changeActor)?.length ?? 0
   const read = documentColumns(columnData(contents, operations, budget), [0x81, 0x83])
   const objects = objectsOf(read, actors)
@@ -389,23 +406,26 @@ function documentChunk(bytes: Uint8Array, contents: ChunkReader): DocumentChunk 
   return { kind: 'document', bytes, heads, objects, memoryBytes }
 }
 
-/** `members` are the columns of groups. The group column before them says how many of their rows belong to each row. */
+/**
+ * Decodes the columns of a document chunk. `members` lists the grouped columns; the group column before them gives the
+ * number of their rows that belong to each row.
+ */
 function documentColumns(columns: Columns, members: readonly number[]): ReadonlyMap<number, NumberColumn> {
   const read = new Map<number, NumberColumn>()
-  let inGroup = documentRows
-  for (const [which, part] of columns) {
-    if (which === spec.value) {
+  let inGroup = maxDocumentRows
+  for (const [columnId, part] of columns) {
+    if (columnId === spec.value) {
       let length = 0
       for (const meta of read.get(spec.valueMeta) ?? []) length += Math.floor((meta ?? 0) / 16)
-      if (length !== part.end - part.at) refuse('a value of the wrong length')
+      if (length !== part.end - part.at) rejectBytes('a value of the wrong length')
       continue
     }
-    const found = column(part, which, members.includes(which) ? inGroup : documentRows)
-    read.set(which, found)
-    if ((which & 7) > 0) continue
+    const values = decodeColumn(part, columnId, members.includes(columnId) ? inGroup : maxDocumentRows)
+    read.set(columnId, values)
+    if ((columnId & 7) > 0) continue
     inGroup = 0
-    for (const some of found) inGroup += some ?? 0
-    if (inGroup > documentRows) refuse('a column of too many rows')
+    for (const count of values) inGroup += count ?? 0
+    if (inGroup > maxDocumentRows) rejectBytes('a column of too many rows')
   }
   return read
 }
@@ -413,70 +433,75 @@ function documentColumns(columns: Columns, members: readonly number[]): Readonly
 const magic = [0x85, 0x6f, 0x4a, 0x83] as const
 const chunkType = { document: 0, change: 1, compressed: 2 } as const
 
-function oneChunk(reader: ChunkReader, allowance: Allowance | undefined): Chunk {
+function parseChunk(reader: ChunkReader, allowance: Allowance | undefined): Chunk {
   const from = reader.at
   const start = magic.map(() => reader.byte())
-  if (start.some((byte, at) => byte !== magic[at])) refuse('no chunk of Automerge')
+  if (start.some((byte, at) => byte !== magic[at])) rejectBytes('no chunk of Automerge')
   const checksum = reader.hex(4)
   const type = reader.byte()
   const contents = reader.take(reader.uint())
   const isCompressed = type === chunkType.compressed
-  // The checksum of a compressed change is that of the plain one.
+  // A compressed change carries the checksum of its uncompressed form.
   const plain = isCompressed
-    ? framed(chunkType.change, inflate(contents.rest(), allowance ?? { left: inflatedBytes }))
+    ? frameChunk(chunkType.change, inflate(contents.rest(), allowance ?? { left: maxInflatedBytes }))
     : reader.bytes.subarray(from, reader.at)
   const digest = sha256(plain.subarray(8))
   const hash = toHex(digest)
-  if (!hash.startsWith(checksum)) refuse('a wrong checksum')
+  if (!hash.startsWith(checksum)) rejectBytes('a wrong checksum')
   if (isCompressed) {
     plain.set(digest.subarray(0, 4), 4)
     const frame = new ChunkReader(plain, 9)
-    return changeChunk(plain, frame.take(frame.uint()), hash, allowance)
+    return parseChangeChunk(plain, frame.take(frame.uint()), hash, allowance)
   }
-  if (type === chunkType.change) return changeChunk(plain, contents, hash, allowance)
-  return type === chunkType.document ? documentChunk(plain, contents) : refuse('a chunk of an unknown kind')
+  if (type === chunkType.change) return parseChangeChunk(plain, contents, hash, allowance)
+  return type === chunkType.document ? parseDocumentChunk(plain, contents) : rejectBytes('a chunk of an unknown kind')
 }
 
 /**
- * The bytes of a change from Automerge without magic and checksum, and uncompressed: Automerge compresses long changes. Equal bytes mean
- * equal changes. Does not check that they are well-formed.
+ * Returns the bytes of a change produced by Automerge, without magic and checksum, and uncompressed (Automerge
+ * compresses long changes). Equal bytes mean equal changes. Does not validate the change.
  */
 export function plainContents(bytes: Uint8Array): Uint8Array {
   const reader = new ChunkReader(bytes, 8)
   if (reader.byte() !== chunkType.compressed) return bytes.subarray(8)
-  const contents = inflate(reader.take(reader.uint()).rest(), { left: inflatedBytes })
-  return framed(chunkType.change, contents).subarray(8)
+  const contents = inflate(reader.take(reader.uint()).rest(), { left: maxInflatedBytes })
+  return frameChunk(chunkType.change, contents).subarray(8)
 }
 
-/** A chunk with these contents. Its checksum is not set yet. */
-function framed(type: number, contents: Uint8Array): Uint8Array {
+/** Frames `contents` as a chunk, leaving the checksum unset. */
+function frameChunk(type: number, contents: Uint8Array): Uint8Array {
   const head = [...magic, 0, 0, 0, 0, type]
   let length = contents.length
   for (; length >= 0x80; length = Math.floor(length / 0x80)) head.push((length % 0x80) | 0x80)
   head.push(length)
-  return joined([Uint8Array.from(head), contents])
+  return concatBytes([Uint8Array.from(head), contents])
 }
 
-/** How much the chunks of one caller may still claim. */
+/** The remaining quota of operations and inflated bytes for one caller's chunks. */
 interface Allowance extends InflateBudget {
   operations: number
 }
 
-/** Parses a sequence of chunks, or returns why they must not be decoded. Compressed changes are returned uncompressed. */
-export function checkChunks(bytes: Uint8Array): readonly Chunk[] | RefusedBytes {
-  return unlessRefused(() => chunksIn(bytes, undefined))
+/**
+ * Parses a sequence of chunks, or returns the reason for rejecting them. Compressed changes are returned uncompressed.
+ */
+export function checkChunks(bytes: Uint8Array): readonly Chunk[] | RejectedBytes {
+  return catchRejection(() => parseChunks(bytes, undefined))
 }
 
-/** Like `checkChunks`, for bytes from a caller. Refuses those that would take more than this memory, before they take any. */
-export function checkGiven(bytes: Uint8Array, memoryBytes: number): readonly Chunk[] | RefusedBytes {
+/**
+ * Like `checkChunks`, for bytes supplied by a caller. Rejects chunks that would need more than `memoryBytes`, before
+ * allocating for them.
+ */
+export function checkCallerChunks(bytes: Uint8Array, memoryBytes: number): readonly Chunk[] | RejectedBytes {
   const allowance = { operations: memoryBytes / documentMemory(0, 1, 0, 0), left: limits.deltaBytes }
-  return unlessRefused(() => chunksIn(bytes, allowance))
+  return catchRejection(() => parseChunks(bytes, allowance))
 }
 
-function chunksIn(bytes: Uint8Array, allowance: Allowance | undefined): readonly Chunk[] {
+function parseChunks(bytes: Uint8Array, allowance: Allowance | undefined): readonly Chunk[] {
   const reader = new ChunkReader(bytes)
   const chunks: Chunk[] = []
-  do chunks.push(oneChunk(reader, allowance))
+  do chunks.push(parseChunk(reader, allowance))
   while (!reader.done)
   return chunks
 }

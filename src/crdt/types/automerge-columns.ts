@@ -1,14 +1,14 @@
 /**
- * Reads the parts of Automerge's binary format (version 1 of its specification): numbers, and columns in run-length, delta and boolean
- * coding. Each function refuses bytes that Automerge would stumble over.
+ * Decodes the primitives of Automerge's binary format (specification version 1): LEB128 numbers, and run-length, delta
+ * and boolean encoded columns. Every function rejects input that Automerge would mishandle.
  */
 import { inflateRawSync } from 'node:zlib'
 import { toHex } from '../../base/bytes.ts'
 import { limits } from '../../base/limits.ts'
-import { BoundedReader, refuse } from '../../base/bounded-reader.ts'
+import { BoundedReader, rejectBytes } from '../../base/bounded-reader.ts'
 
-/** The limit for what the compressed parts of one cell may inflate to. A guess: sixty times the largest value. */
-export const inflatedBytes: number = 16 * 1024 * 1024
+/** Maximum total inflated size of the compressed parts of one cell. Untuned: sixty times the largest value. */
+export const maxInflatedBytes: number = 16 * 1024 * 1024
 
 export class ChunkReader extends BoundedReader {
   take(length: number): ChunkReader {
@@ -23,7 +23,7 @@ export class ChunkReader extends BoundedReader {
   override uint(): number {
     const from = this.at
     const value = super.uint()
-    if (this.at - from > 1 && this.bytes[this.at - 1] === 0) refuse('a longer number than needed')
+    if (this.at - from > 1 && this.bytes[this.at - 1] === 0) rejectBytes('a longer number than needed')
     return value
   }
 
@@ -33,16 +33,16 @@ export class ChunkReader extends BoundedReader {
     for (let scale = 1; ; scale *= 0x80) {
       const byte = this.byte()
       value += (byte & 0x7f) * scale
-      if (scale > 2 ** 49) refuse('a number beyond 2^53')
+      if (scale > 2 ** 49) rejectBytes('a number beyond 2^53')
       if (byte < 0x80) {
         const signed = (byte & 0x40) === 0 ? value : value - scale * 0x80
-        if (!Number.isSafeInteger(signed)) refuse('a number beyond 2^53')
+        if (!Number.isSafeInteger(signed)) rejectBytes('a number beyond 2^53')
         return signed
       }
     }
   }
 
-  /** LEB128 of up to 64 bits. Returns the nearest number that JavaScript has. */
+  /** Reads a LEB128 of up to 64 bits, rounded to the nearest JavaScript number. */
   wide(isSigned: boolean = false): number {
     let value = 0
     for (let scale = 1, length = 1; length <= 10; scale *= 0x80, length++) {
@@ -50,7 +50,7 @@ export class ChunkReader extends BoundedReader {
       value += (byte & 0x7f) * scale
       if (byte < 0x80) return isSigned && (byte & 0x40) !== 0 ? value - scale * 0x80 : value
     }
-    return refuse('a number beyond 64 bits')
+    return rejectBytes('a number beyond 64 bits')
   }
 
   hex(length: number): string {
@@ -63,30 +63,30 @@ export class ChunkReader extends BoundedReader {
 
   actor(): string {
     const length = this.uint()
-    if (length > limits.documentActorBytes) refuse(`an actor of more than ${limits.documentActorBytes} bytes`)
+    if (length > limits.documentActorBytes) rejectBytes(`an actor of more than ${limits.documentActorBytes} bytes`)
     return this.hex(length)
   }
 }
 
 export const noBytes: ChunkReader = new ChunkReader(new Uint8Array())
 
-/** A column of numbers. Null is a value of the format. */
+/** A column of numbers. The format allows null entries. */
 export type NumberColumn = (number | null)[]
 
-/** Runs of equal values, of different values and of nulls. `each` reads one value. */
-function runs<T>(reader: ChunkReader, rows: number, each: () => T): (T | null)[] {
+/** Decodes a run-length encoded column: repeat runs, literal runs and null runs. `readValue` reads one value. */
+function decodeRuns<T>(reader: ChunkReader, rows: number, readValue: () => T): (T | null)[] {
   const values: (T | null)[] = []
   while (!reader.done) {
     const length = reader.int()
     const count = length === 0 ? reader.uint() : Math.abs(length)
-    if (count === 0 || count > rows - values.length) refuse('a column of too many rows')
-    const repeated = length > 0 ? each() : null
-    for (let left = count; left > 0; left--) values.push(length < 0 ? each() : repeated)
+    if (count === 0 || count > rows - values.length) rejectBytes('a column of too many rows')
+    const repeated = length > 0 ? readValue() : null
+    for (let left = count; left > 0; left--) values.push(length < 0 ? readValue() : repeated)
   }
   return values
 }
 
-/** How many rows a column claims to have, without allocating anything for them. */
+/** Returns the row count that a column declares, without allocating the rows. */
 export function claimedRows({ bytes, at, end }: ChunkReader): number {
   const reader = new ChunkReader(bytes, at, end)
   let rows = 0
@@ -98,41 +98,43 @@ export function claimedRows({ bytes, at, end }: ChunkReader): number {
   return rows
 }
 
-function deltas(reader: ChunkReader, rows: number): NumberColumn {
+function decodeDeltas(reader: ChunkReader, rows: number): NumberColumn {
   let sum = 0
-  return runs(reader, rows, () => reader.int()).map((step) => {
+  return decodeRuns(reader, rows, () => reader.int()).map((step) => {
     if (step === null) return null
     sum += step
-    if (!Number.isSafeInteger(sum)) refuse('a number beyond 2^53')
+    if (!Number.isSafeInteger(sum)) rejectBytes('a number beyond 2^53')
     return sum
   })
 }
 
-/** Alternating runs of false and true. */
-function booleans(reader: ChunkReader, rows: number): NumberColumn {
+/** Decodes alternating runs of false and true. */
+function decodeBooleans(reader: ChunkReader, rows: number): NumberColumn {
   const values: NumberColumn = []
   for (let value = 0; !reader.done; value = 1 - value) {
     const count = reader.uint()
-    if (count > rows - values.length) refuse('a column of too many rows')
-    if (count === 0 && values.length > 0) refuse('a run of nothing')
+    if (count > rows - values.length) rejectBytes('a column of too many rows')
+    if (count === 0 && values.length > 0) rejectBytes('a run of nothing')
     for (let left = count; left > 0; left--) values.push(value)
   }
   return values
 }
 
-export function strings(reader: ChunkReader, rows: number): (string | null)[] {
-  return runs(reader, rows, () => reader.string())
+export function decodeStringColumn(reader: ChunkReader, rows: number): (string | null)[] {
+  return decodeRuns(reader, rows, () => reader.string())
 }
 
-/** Reads a column. The low three bits of its number are its coding. For a column of strings, it returns their lengths. */
-export function column(reader: ChunkReader, spec: number, rows: number): NumberColumn {
-  if ((spec & 7) === 3) return deltas(reader, rows)
-  if ((spec & 7) === 4) return booleans(reader, rows)
-  if ((spec & 7) === 5) return strings(reader, rows).map((text) => text?.length ?? null)
-  return runs(reader, rows, () => reader.uint())
+/**
+ * Decodes a column. The low three bits of `spec` select the encoding. For a string column, returns the string lengths.
+ */
+export function decodeColumn(reader: ChunkReader, spec: number, rows: number): NumberColumn {
+  if ((spec & 7) === 3) return decodeDeltas(reader, rows)
+  if ((spec & 7) === 4) return decodeBooleans(reader, rows)
+  if ((spec & 7) === 5) return decodeStringColumn(reader, rows).map((text) => text?.length ?? null)
+  return decodeRuns(reader, rows, () => reader.uint())
 }
 
-/** The numbers of columns. */
+/** Column ids. */
 export const spec = {
   objectActor: 0x01,
   objectCounter: 0x02,
@@ -158,15 +160,19 @@ interface ColumnSpec {
 
 const deflated = 8
 
-export function columnSpecs(reader: ChunkReader, known: ReadonlySet<number>, mayPack: boolean): ColumnSpec[] {
+export function columnSpecs(
+  reader: ChunkReader,
+  allowed: ReadonlySet<number>,
+  allowCompression: boolean,
+): ColumnSpec[] {
   const specs: ColumnSpec[] = []
   for (let left = reader.count(2); left > 0; left--) {
-    const given = reader.uint()
-    const packed = Math.floor(given / deflated) % 2 === 1
-    const number = packed ? given - deflated : given
-    if (packed && !mayPack) refuse('a compressed column in a change')
-    if (!known.has(number)) refuse('an unknown column')
-    if (number <= (specs.at(-1)?.spec ?? -1)) refuse('columns out of order')
+    const rawSpec = reader.uint()
+    const packed = Math.floor(rawSpec / deflated) % 2 === 1
+    const number = packed ? rawSpec - deflated : rawSpec
+    if (packed && !allowCompression) rejectBytes('a compressed column in a change')
+    if (!allowed.has(number)) rejectBytes('an unknown column')
+    if (number <= (specs.at(-1)?.spec ?? -1)) rejectBytes('columns out of order')
     specs.push({ spec: number, packed, length: reader.uint() })
   }
   return specs
@@ -174,7 +180,7 @@ export function columnSpecs(reader: ChunkReader, known: ReadonlySet<number>, may
 
 export type Columns = ReadonlyMap<number, ChunkReader>
 
-/** How many bytes may still be inflated. */
+/** The number of bytes that may still be inflated. */
 export interface InflateBudget {
   left: number
 }
@@ -200,5 +206,5 @@ export function inflate(bytes: Uint8Array, budget: InflateBudget): Uint8Array {
   } catch {
     // The error is raised below.
   }
-  return refuse('a compressed part that is damaged or too large')
+  return rejectBytes('a compressed part that is damaged or too large')
 }

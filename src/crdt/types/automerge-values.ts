@@ -8,8 +8,8 @@ import { automerge } from './document-libraries.ts'
 export type PlainFields = Record<string, unknown>
 
 /**
- * Converts a value to JSON. Types that JSON lacks become the nearest JSON value. The recursion is bounded by the
- * nesting limit of objects.
+ * Converts a value to JSON, mapping types that JSON lacks to the nearest JSON value. Recursion is bounded by the object
+ * nesting limit.
  */
 export function plainValue(value: unknown): Value {
   switch (typeof value) {
@@ -52,7 +52,7 @@ export function isContainer(value: unknown): value is PlainFields | unknown[] {
   return !(value instanceof automerge().Counter) && !automerge().isImmutableString(value)
 }
 
-/** The memory that a document needs for a value. Each character of a text is an operation. */
+/** Estimates the memory that a value occupies in a document. Each character of a text is one operation. */
 export function memoryFor(value: unknown): number {
   if (typeof value === 'string') return documentMemory(0, 1 + value.length, 1, 0)
   if (!isContainer(value)) return documentMemory(0, 1, 0, 0)
@@ -66,27 +66,28 @@ export function memoryFor(value: unknown): number {
  * single value, so data that contains one is written part by part.
  */
 export function put(into: PlainFields, name: string | number, value: unknown): void {
-  if (isLarge(value)) into[name] = new (automerge().Float64)(value)
-  else if (isContainer(value) && holdsLarge(value)) {
+  if (isUnsafeInteger(value)) into[name] = new (automerge().Float64)(value)
+  else if (isContainer(value) && containsUnsafeInteger(value)) {
     into[name] = Array.isArray(value) ? [] : {}
-    for (const [inner, one] of Object.entries(value)) if (one !== undefined) put(into[name] as PlainFields, inner, one)
-  } else into[name] = copied(value)
+    for (const [key, child] of Object.entries(value))
+      if (child !== undefined) put(into[name] as PlainFields, key, child)
+  } else into[name] = deepCopy(value)
 }
 
-function isLarge(value: unknown): value is number {
+function isUnsafeInteger(value: unknown): value is number {
   return typeof value === 'number' && Number.isInteger(value) && !Number.isSafeInteger(value)
 }
 
-function holdsLarge(value: unknown): boolean {
-  return isLarge(value) || (isContainer(value) && Object.values(value).some(holdsLarge))
+function containsUnsafeInteger(value: unknown): boolean {
+  return isUnsafeInteger(value) || (isContainer(value) && Object.values(value).some(containsUnsafeInteger))
 }
 
-/** A copy without undefined fields. */
-function copied(value: unknown): unknown {
+/** Returns a deep copy without undefined fields. */
+function deepCopy(value: unknown): unknown {
   if (typeof value !== 'object' || value === null || value instanceof Uint8Array) return value
-  if (Array.isArray(value)) return value.map(copied)
+  if (Array.isArray(value)) return value.map(deepCopy)
   const fields = value as PlainFields
   return Object.fromEntries(
-    Object.keys(fields).flatMap((name) => (fields[name] === undefined ? [] : [[name, copied(fields[name])]])),
+    Object.keys(fields).flatMap((name) => (fields[name] === undefined ? [] : [[name, deepCopy(fields[name])]])),
   )
 }

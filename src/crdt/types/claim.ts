@@ -1,32 +1,32 @@
 /**
- * The claim: an exclusive hold on something, under a fencing token that only grows (as Kleppmann recommends for
- * distributed locks, 2016). It is one cell, {fence, owner, until, ttlMs}. Of several siblings, the one with the
- * highest (fence, origin) holds the claim. A release keeps the fence and clears the owner. Only acquiring looks at
- * the time. Merging does not, so replicas agree on the holder whatever their clocks say.
+ * The claim: an exclusive lease under a monotonically increasing fencing token (as Kleppmann recommends for distributed
+ * locks, 2016). It is a single cell, {fence, owner, until, ttlMs}. Among siblings, the highest (fence, origin) holds
+ * the claim. A release keeps the fence and clears the owner. Acquiring consults the clock but merging does not, so
+ * replicas agree on the holder regardless of clock skew.
  *
- * A claim ends when `until` has passed by the clock of the node that acquires, or when that node has seen it
- * unchanged for `ttlMs`. The second rule ends a claim that was taken while a clock was ahead.
+ * A claim expires when `until` has passed on the acquiring node's clock, or when that node has observed it unchanged
+ * for `ttlMs`. The second rule expires a claim that was taken while a clock was ahead.
  *
- * It is no lock across a partition: both sides may acquire. That shows as `concurrent` (a double claim), and the
- * losing side gets `stale_fence` at its next renewal.
+ * A claim is not a lock across a partition: both sides may acquire it. This is reported as `concurrent` (a double
+ * claim), and the losing side gets `stale_fence` at its next renewal.
  */
 import { SkeinError } from '../../base/errors.ts'
 import { encodeValue } from '../../base/msgpack.ts'
-import { isWhole, type Value } from '../../base/value.ts'
+import { isNonNegativeInteger, type Value } from '../../base/value.ts'
 import { rootPath, type Sibling, type Siblings } from '../merge-cell.ts'
 import { holdsOnly } from '../change.ts'
 import type { Cells, Change, CrdtType } from '../type.ts'
-import { has, integerArgument, keyArgument, type Arguments } from './arguments.ts'
+import { hasArgument, integerArgument, keyArgument, type Arguments } from './arguments.ts'
 import { mostRecentFirst, valueOf, type Loser } from './reading.ts'
 
 export interface ClaimState {
   readonly holder: string | null
   readonly fence: number
-  /** Wall time in milliseconds. 0 when nobody holds the claim. */
+  /** Wall-clock time in milliseconds. 0 if the claim has no holder. */
   readonly until: number
 }
 
-interface Tenure {
+interface Lease {
   readonly fence: number
   readonly owner: string | null
   readonly until: number
@@ -35,25 +35,26 @@ interface Tenure {
   readonly sibling: Sibling
 }
 
-function tenureOf(sibling: Sibling): Tenure | undefined {
+function decodeLease(sibling: Sibling): Lease | undefined {
   const value = valueOf(sibling)
   if (typeof value !== 'object' || value === null) return undefined
   const { fence, owner, until, ttlMs } = value as Readonly<Record<string, unknown>>
-  if (!isWhole(fence) || !isWhole(until) || (owner !== null && typeof owner !== 'string')) return undefined
-  return { fence, owner, until, ttlMs: isWhole(ttlMs) ? ttlMs : Infinity, sibling }
+  if (!isNonNegativeInteger(fence) || !isNonNegativeInteger(until) || (owner !== null && typeof owner !== 'string'))
+    return undefined
+  return { fence, owner, until, ttlMs: isNonNegativeInteger(ttlMs) ? ttlMs : Infinity, sibling }
 }
 
-function outranks(a: Tenure, b: Tenure): boolean {
+function outranks(a: Lease, b: Lease): boolean {
   if (a.fence !== b.fence) return a.fence > b.fence
   if (a.sibling.origin !== b.sibling.origin) return a.sibling.origin > b.sibling.origin
   return a.sibling.seq > b.sibling.seq
 }
 
-function highest(siblings: Siblings): Tenure | undefined {
-  let best: Tenure | undefined
+function highestLease(siblings: Siblings): Lease | undefined {
+  let best: Lease | undefined
   for (const sibling of siblings) {
-    const tenure = tenureOf(sibling)
-    if (tenure !== undefined && (best === undefined || outranks(tenure, best))) best = tenure
+    const lease = decodeLease(sibling)
+    if (lease !== undefined && (best === undefined || outranks(lease, best))) best = lease
   }
   return best
 }
@@ -74,7 +75,7 @@ function release(cells: Cells, change: Change, fence: number): void {
 }
 
 function ownerOf(change: Change, args: Arguments): string {
-  return has(args, 'owner') ? keyArgument(args, 'owner') : change.agent
+  return hasArgument(args, 'owner') ? keyArgument(args, 'owner') : change.agent
 }
 
 function ttlOf(change: Change, args: Arguments): number {
@@ -82,10 +83,10 @@ function ttlOf(change: Change, args: Arguments): number {
 }
 
 /**
- * The remaining time for people, who want to know whether to wait. By the clock of this node, like all times of a
- * claim.
+ * Formats the remaining time for a user who is deciding whether to wait. Like all times of a claim, it is based on this
+ * node's clock.
  */
-function timeLeft(ms: number): string {
+function formatTimeLeft(ms: number): string {
   if (ms < 1000) return 'less than a second'
   const units = [
     [86_400_000, 'd'],
@@ -93,46 +94,45 @@ function timeLeft(ms: number): string {
     [60_000, 'min'],
     [1000, 's'],
   ] as const
-  // A unit is used from twice its size on: one and a half minutes are 90 seconds, three and a half are rounded up to
-  // 4 minutes.
+  // A unit applies from twice its size: 1.5 minutes prints as 90 seconds, and 3.5 minutes rounds up to 4.
   const [unitMs, unit] = units.find(([sizeMs]) => ms >= 2 * sizeMs) ?? [1000, 's']
   return `another ${Math.ceil(ms / unitMs)} ${unit}`
 }
 
-/** The holder and the time that is left, as seen by this node. Undefined if the claim is free. */
-function liveOf(held: Tenure | undefined, change: Change): Live | undefined {
-  if (held === undefined || held.owner === null || held.until < change.nowMs) return undefined
-  const leftMs = Math.min(held.until - change.nowMs, held.ttlMs - change.unchangedMs(held.sibling))
-  return leftMs < 0 ? undefined : { owner: held.owner, fence: held.fence, leftMs }
+/** Returns the holder and remaining time as seen by this node, or undefined if the claim is free. */
+function activeLease(lease: Lease | undefined, change: Change): ActiveLease | undefined {
+  if (lease === undefined || lease.owner === null || lease.until < change.nowMs) return undefined
+  const leftMs = Math.min(lease.until - change.nowMs, lease.ttlMs - change.unchangedMs(lease.sibling))
+  return leftMs < 0 ? undefined : { owner: lease.owner, fence: lease.fence, leftMs }
 }
 
-interface Live {
+interface ActiveLease {
   readonly owner: string
   readonly fence: number
   readonly leftMs: number
 }
 
-function claimHeld({ owner, fence, leftMs }: Live, nowMs: number): SkeinError {
-  const what = `held by ${owner} for ${timeLeft(leftMs)}`
-  return new SkeinError('claim_held', what, { holder: owner, fence, until: nowMs + leftMs })
+function claimHeld({ owner, fence, leftMs }: ActiveLease, nowMs: number): SkeinError {
+  const message = `held by ${owner} for ${formatTimeLeft(leftMs)}`
+  return new SkeinError('claim_held', message, { holder: owner, fence, until: nowMs + leftMs })
 }
 
-function staleFence(fence: number, held: Tenure | undefined): SkeinError {
+function staleFence(fence: number, lease: Lease | undefined): SkeinError {
   const now =
-    held === undefined
+    lease === undefined
       ? 'it was never claimed'
-      : `the current fence is ${held.fence}, held by ${held.owner ?? 'nobody'}`
+      : `the current fence is ${lease.fence}, held by ${lease.owner ?? 'nobody'}`
   return new SkeinError('stale_fence', `fence ${fence} is stale: ${now}`, {
-    fence: held?.fence ?? 0,
-    holder: held?.owner ?? null,
+    fence: lease?.fence ?? 0,
+    holder: lease?.owner ?? null,
   })
 }
 
-/** Throws unless the fence is the latest and this owner has it. */
-function heldBy(cells: Cells, fence: number, owner: string): Tenure {
-  const held = highest(cells.get(rootPath))
-  if (held?.fence === fence && held.owner === owner) return held
-  throw staleFence(fence, held)
+/** Returns the current lease. Throws unless `fence` is the latest and belongs to `owner`. */
+function requireHolder(cells: Cells, fence: number, owner: string): Lease {
+  const lease = highestLease(cells.get(rootPath))
+  if (lease?.fence === fence && lease.owner === owner) return lease
+  throw staleFence(fence, lease)
 }
 
 export const claim: CrdtType<ClaimState> = {
@@ -147,24 +147,24 @@ export const claim: CrdtType<ClaimState> = {
       run(cells, change, args) {
         const ttlMs = ttlOf(change, args)
         const owner = ownerOf(change, args)
-        const held = highest(cells.get(rootPath))
-        const live = liveOf(held, change)
+        const lease = highestLease(cells.get(rootPath))
+        const live = activeLease(lease, change)
         if (live !== undefined && live.owner !== owner) throw claimHeld(live, change.nowMs)
-        const fence = live?.fence ?? (held?.fence ?? 0) + 1
+        const fence = live?.fence ?? (lease?.fence ?? 0) + 1
         if (fence > Number.MAX_SAFE_INTEGER) {
           throw new SkeinError('counter_overflow', `the fence is at the end of the exact integers`)
         }
         return writeHolder(cells, change, fence, owner, ttlMs)
       },
     },
-    /** An expired claim can be renewed as long as nobody else has acquired it. */
+    /** An expired claim can be renewed as long as no other owner has acquired it. */
     renew: {
       parameters: ['fence', 'ttlMs'],
       run(cells, change, args) {
         const fence = integerArgument(args, 'fence', { min: 1 })
         const ttlMs = ttlOf(change, args)
         const owner = ownerOf(change, args)
-        heldBy(cells, fence, owner)
+        requireHolder(cells, fence, owner)
         return writeHolder(cells, change, fence, owner, ttlMs)
       },
     },
@@ -174,8 +174,8 @@ export const claim: CrdtType<ClaimState> = {
       run(cells, change, args) {
         const fence = integerArgument(args, 'fence', { min: 1 })
         const owner = ownerOf(change, args)
-        const held = heldBy(cells, fence, owner)
-        if (liveOf(held, change) !== undefined) return
+        const lease = requireHolder(cells, fence, owner)
+        if (activeLease(lease, change) !== undefined) return
         throw new SkeinError('stale_fence', `fence ${fence} has expired`, { fence, holder: null })
       },
     },
@@ -184,46 +184,49 @@ export const claim: CrdtType<ClaimState> = {
       run(cells, change, args) {
         const fence = integerArgument(args, 'fence', { min: 1 })
         const owner = ownerOf(change, args)
-        const held = highest(cells.get(rootPath))
-        if (held === undefined || held.fence !== fence) throw staleFence(fence, held)
-        if (held.owner === null) return
-        if (held.owner !== owner) throw staleFence(fence, held)
+        const lease = highestLease(cells.get(rootPath))
+        if (lease === undefined || lease.fence !== fence) throw staleFence(fence, lease)
+        if (lease.owner === null) return
+        if (lease.owner !== owner) throw staleFence(fence, lease)
         release(cells, change, fence)
       },
     },
-    /** For things that will not be claimed again. Without removal, an entry would remain for every task that ever existed. */
+    /**
+     * Removes a claim that will never be acquired again. Otherwise an entry would remain for every task that ever
+     * existed.
+     */
     forget: {
       parameters: [],
       run(cells, change) {
-        const held = highest(cells.get(rootPath))
-        const live = liveOf(held, change)
+        const lease = highestLease(cells.get(rootPath))
+        const live = activeLease(lease, change)
         if (live !== undefined) throw claimHeld(live, change.nowMs)
         change.remove(rootPath)
       },
     },
   },
-  foremost: (siblings) => highest(siblings)?.sibling,
-  fenceOf: (sibling) => tenureOf(sibling)?.fence ?? 0,
+  foremost: (siblings) => highestLease(siblings)?.sibling,
+  fenceOf: (sibling) => decodeLease(sibling)?.fence ?? 0,
   read(cells) {
     const siblings = cells.get(rootPath)
-    const held = highest(siblings)
-    if (held === undefined) return { value: { holder: null, fence: 0, until: 0 }, concurrent: [] }
+    const lease = highestLease(siblings)
+    if (lease === undefined) return { value: { holder: null, fence: 0, until: 0 }, concurrent: [] }
     const losers: Loser[] = []
     for (const sibling of siblings) {
-      if (sibling === held.sibling) continue
-      const other = tenureOf(sibling)
+      if (sibling === lease.sibling) continue
+      const other = decodeLease(sibling)
       if (other === undefined || other.owner === null) continue
       losers.push({ sibling, shown: { holder: other.owner, fence: other.fence, until: other.until } })
     }
     return {
-      value: { holder: held.owner, fence: held.fence, until: held.until },
+      value: { holder: lease.owner, fence: lease.fence, until: lease.until },
       concurrent: mostRecentFirst(losers),
     }
   },
   /** A forced release. The fence stays, because the next holder must not get a fence that was already issued. */
   delete(cells, change) {
-    const held = highest(cells.get(rootPath))
-    if (held === undefined) change.remove(rootPath)
-    else release(cells, change, held.fence)
+    const lease = highestLease(cells.get(rootPath))
+    if (lease === undefined) change.remove(rootPath)
+    else release(cells, change, lease.fence)
   },
 }

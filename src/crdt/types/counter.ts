@@ -1,12 +1,13 @@
 /**
- * The counter: exact whole numbers up to 2^53 - 1, with many writers. There is a cell per origin, named by the
- * origin's 16 bytes. It holds [plus, minus, absorbed]: the running totals of that origin alone (PN-counter; Shapiro
- * et al., 2011), and separate records [origin, seq, plus, minus] of earlier incarnations of the same node.
+ * The counter: a multi-writer PN-counter (Shapiro et al., 2011), exact for integers up to 2^53 - 1. Each origin has one
+ * cell, addressed by the origin's 16 bytes. It holds [plus, minus, absorbed]: the running totals of that origin alone,
+ * and separate records [origin, seq, plus, minus] for earlier epochs of the same node.
  *
- * Version 0.2 wrote such records in place of the cells of earlier incarnations, and there may be several of one. For each
- * origin, readers count only the record with the highest seq, including the live cell. So nothing is counted twice or lost.
+ * Version 0.2 wrote such records to replace the cells of earlier epochs, and one origin may have several. For each
+ * origin, readers count only the record with the highest seq, the live cell included, so nothing is counted twice or
+ * lost.
  *
- * Deletion is not a reliable reset: an increment concurrent with it restores everything that its writer had added.
+ * Deletion is not a reliable reset: a concurrent increment restores everything that its writer had added.
  */
 import { binaryString, fromBinaryString, toHex } from '../../base/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
@@ -18,7 +19,7 @@ import { nodeOf, originBytes, readOrigin, writeOrigin, type OriginId } from '../
 import type { Cells, CrdtType } from '../type.ts'
 import { integerArgument } from './arguments.ts'
 
-/** The totals of one origin at one of its sequences. */
+/** The totals of one origin as of one sequence number. */
 interface Tally {
   readonly origin: OriginId
   /**
@@ -38,7 +39,10 @@ const max = Number.MAX_SAFE_INTEGER
 const pathHead = '\xc4\x10'
 
 const writer = new Writer()
-/** Maps between origins and their paths. Like `bytesOf`, large enough for all origins of a space. */
+/**
+ * Caches of the mapping between origins and paths. Like that of `originToBytes`, large enough for all origins of a
+ * space.
+ */
 const paths = new Map<OriginId, Path>()
 const origins = new Map<Path, OriginId>()
 
@@ -88,8 +92,8 @@ function encode(plus: number, minus: number, absorbed: readonly Tally[]): Uint8A
 }
 
 /**
- * Throws `malformed` for any other shape. Records of other nodes are invalid: a node only absorbs its own
- * incarnations.
+ * Decodes a counter cell, throwing `malformed` for any other shape. Records of other nodes are invalid, because a node
+ * absorbs only its own epochs.
  */
 function decode(bytes: Uint8Array, origin: OriginId, seq: number): Totals {
   const reader = new Reader(bytes)
@@ -107,17 +111,17 @@ function decode(bytes: Uint8Array, origin: OriginId, seq: number): Totals {
   return { origin, seq, plus, minus, absorbed }
 }
 
-/** The readable siblings of a cell. There is only one unless the origin was forked. */
+/** Decodes the valid siblings of a cell. There is only one unless the origin has forked. */
 function totalsOf(origin: OriginId, siblings: Siblings): readonly Totals[] {
-  let found: Totals[] = []
+  let totals: Totals[] = []
   for (const sibling of siblings) {
     try {
-      found = appended(found, decode(sibling.value, origin, sibling.origin === origin ? sibling.seq : 0))
+      totals = appended(totals, decode(sibling.value, origin, sibling.origin === origin ? sibling.seq : 0))
     } catch {
-      // Skip invalid content of a faulty peer.
+      // Skip invalid content from a faulty peer.
     }
   }
-  return found
+  return totals
 }
 
 /** Keeps the totals with the highest sequence for each origin. */
@@ -161,7 +165,7 @@ class LatestTotals {
   }
 }
 
-/** Counts all cells, and returns the content of the cell of `own`. */
+/** Adds all cells to `count`, and returns the content of the cell of `own`. */
 function collect(count: LatestTotals, cells: Cells, own?: OriginId): readonly Totals[] {
   const ownPath = own && counterPath(own)
   let live: readonly Totals[] = []

@@ -1,17 +1,17 @@
 /**
- * The copy of a doc: an Automerge document with the content of an entry's cells. Each change is a cell under its own hash, so a change that
- * arrives in two ways is one cell. A snapshot is the whole document in Automerge's compact form. document-copy.ts has what this shares with
- * the text.
+ * The materialized form of a doc: an Automerge document built from an entry's cells. Each change is a cell addressed by
+ * its hash, so a change that arrives by two routes is stored once. A snapshot is the whole document in Automerge's
+ * compact format. document-copy.ts holds the parts shared with the text type.
  *
- *  - Bytes from outside, including cells of peers, reach Automerge only after automerge-check.ts, and once all changes and objects that they
- *    refer to are there. If Automerge panics, it throws an error and stays usable (tested). The document in which that happened is freed,
- *    and rebuilt without the cause.
- *  - Local edits have an actor of their own, named by a hash of origin and key, and the sequence at which it began. So no sequence of an
- *    actor is used twice, even after a crash, a deletion or a rollback.
+ *  - Untrusted bytes, including cells from peers, reach Automerge only after automerge-check.ts has validated them and
+ *    every change and object that they reference is present. If Automerge panics, it throws and remains usable
+ *    (tested). The affected document is freed and rebuilt without the offending change.
+ *  - Local edits use a dedicated actor, named by a hash of origin and key plus the sequence number at which it started.
+ *    No actor sequence is therefore reused, even after a crash, a deletion or a rollback.
  */
 import type * as A from '@automerge/automerge'
 import { assert } from '../../base/assert.ts'
-import { binaryString, fromHex, joined, utf8 } from '../../base/bytes.ts'
+import { binaryString, fromHex, concatBytes, utf8 } from '../../base/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { hash128, lanes } from '../../base/hash.ts'
 import { limits } from '../../base/limits.ts'
@@ -20,31 +20,41 @@ import { pathOf, pathValue, type Path } from '../merge-cell.ts'
 import { timeToMs } from '../clock.ts'
 import { compareDots, type OriginId } from '../dot.ts'
 import type { Change, Reading, Written } from '../type.ts'
-import { checkChunks, checkGiven, objectDepth, plainContents, tooDeep, tooMany } from './automerge-check.ts'
+import { checkChunks, checkCallerChunks, maxObjectDepth, plainContents, tooDeep, tooMany } from './automerge-check.ts'
 import type { ChangeChunk, Chunk, DocumentChunk, ObjectFacts } from './automerge-check.ts'
 import { plainValue, type PlainFields } from './automerge-values.ts'
-import { cellBytes, checkMemory, Copy, documentInvalid, isTooLarge, newer } from './document-copy.ts'
-import type { CellSource, Taken } from './document-copy.ts'
-import { automerge, unlessEnded } from './document-libraries.ts'
+import {
+  maxCompactedCellBytes,
+  checkMemory,
+  MaterializedDocument,
+  documentInvalid,
+  isTooLarge,
+  newerCell,
+} from './document-copy.ts'
+import type { CellSource, LoadedCell } from './document-copy.ts'
+import { automerge, throwIfTerminated } from './document-libraries.ts'
 import { copyOf, freeze } from './reading.ts'
 
-/** The first byte in the path of a change, which is its hash. */
-const binary = '\xc4'
-/** A snapshot waits until there is one cell for this many changes in the document. A guess: a reader must load all of them. */
-const changesToCell = 16
-/** Changes that are applied together if some of them may be bad. */
-const carefulBatch = 32
+/** The first byte of a change cell's path, which is the change's hash as binary. */
+const hashPathPrefix = '\xc4'
 /**
- * Changes that are applied to a document at once, unless it is empty. Measured: 8,000 changes on top of 12,000 take 0.7 s in batches of
- * 512, and 2 s in batches of 1,024. 20,000 changes at once on top of 10,000 take 13 s.
+ * A snapshot is deferred until there is one cell for every this many changes in the document, because a reader must
+ * load them all. Untuned.
  */
-const appliedAtOnce = 512
-/** After this many changes over which Automerge failed, all remaining ones stay out. */
-const failures = 64
-/** A compressed change counts for at most this many times its bytes. A guess: text deflates to a third. */
-const inflatedTo = 4
-/** Only documents with fewer operations are searched for concurrent values. Measured: 5,000 take some 25 ms. */
-const searchedOperations = 50_000
+const changesPerCell = 16
+/** Batch size for applying changes when some of them may be faulty. */
+const guardedBatchSize = 32
+/**
+ * Maximum changes applied in one call, unless the document is empty. Measured: 8,000 changes on top of 12,000 take 0.7
+ * s in batches of 512 and 2 s in batches of 1,024; 20,000 in one call on top of 10,000 take 13 s.
+ */
+const maxApplyBatch = 512
+/** After Automerge has failed on this many changes, all remaining ones are excluded. */
+const maxFailures = 64
+/** A compressed change is credited with at most this multiple of its size. Untuned: text deflates to a third. */
+const maxInflationRatio = 4
+/** Larger documents are not searched for concurrent values. Measured: 5,000 operations take about 25 ms. */
+const maxSearchedOperations = 50_000
 
 type Flaw = 'clash' | 'deep' | 'failed'
 
@@ -61,7 +71,7 @@ class DocSource implements CellSource {
     this.chunks = chunks
   }
 
-  /** Call this before the cell is read into another document. */
+  /** Resets the state. Call it before loading the cell into another document. */
   restart(): void {
     this.flaw = undefined
     this.waiting = 0
@@ -69,35 +79,35 @@ class DocSource implements CellSource {
 }
 
 /** The size of the value in a local edit. */
-interface Given {
+interface EditSize {
   readonly bytes: number
-  /** Roughly the memory that the document will take for the value. */
+  /** Approximate memory that the value will occupy in the document. */
   readonly memoryBytes: number
 }
 
 /** A change that is not in the document yet. */
-interface Incoming {
+interface IncomingChange {
   readonly change: ChangeChunk
   readonly source: DocSource
 }
 
-/** The operations of a change that is in the document. */
-interface Known {
+/** The operation counter range of a change that is in the document. */
+interface OpRange {
   readonly startOp: number
   readonly maxOp: number
 }
 
-export class DocCopy extends Copy<DocSource> {
+export class MaterializedDoc extends MaterializedDocument<DocSource> {
   #doc: A.Doc<PlainFields> = automerge().init<PlainFields>({ actor: '00' })
-  readonly #known = new Map<string, Known>()
-  /** The changes of each actor, in the order of their sequences. */
-  readonly #actors = new Map<string, Known[]>()
+  readonly #changes = new Map<string, OpRange>()
+  /** Each actor's changes, in sequence order. */
+  readonly #actors = new Map<string, OpRange[]>()
   readonly #objects = new Map<string, ObjectFacts>()
-  /** Changes that wait for another change, by the hash of that change. */
-  readonly #waiting = new Map<string, Incoming[]>()
+  /** Changes with a missing dependency, by the hash of that dependency. */
+  readonly #waiting = new Map<string, IncomingChange[]>()
   /**
-   * While this is true, the document has no concurrent values: the last reading found none, and each change since then had seen all changes
-   * before it.
+   * While true, the document has no concurrent values: the last read found none, and every change since has depended on
+   * all changes before it.
    */
   #linear = true
   #reading: Reading<Value> | undefined
@@ -109,7 +119,10 @@ export class DocCopy extends Copy<DocSource> {
     return this.#memoryBytes
   }
 
-  /** Frees the memory in the WebAssembly module. The garbage collector would do it late: it does not know how much a handle holds. */
+  /**
+   * Frees the WebAssembly memory. The garbage collector would do so late, because it cannot see how much memory a
+   * handle holds.
+   */
   override release(): void {
     free(this.#doc)
   }
@@ -119,7 +132,7 @@ export class DocCopy extends Copy<DocSource> {
     this.#doc = automerge().init<PlainFields>({ actor: '00' })
     this.#memoryBytes = 0
     this.since = undefined
-    this.#known.clear()
+    this.#changes.clear()
     this.#actors.clear()
     this.#objects.clear()
     this.#waiting.clear()
@@ -136,10 +149,13 @@ export class DocCopy extends Copy<DocSource> {
     return source.waiting > 0
   }
 
-  protected override covers(some: readonly Taken<DocSource>[], others: readonly Taken<DocSource>[]): boolean {
+  protected override covers(
+    covering: readonly LoadedCell<DocSource>[],
+    others: readonly LoadedCell<DocSource>[],
+  ): boolean {
     const changes = new Set<string>()
     const heads: string[] = []
-    for (const chunk of some.flatMap(chunksOf)) {
+    for (const chunk of covering.flatMap(chunksOf)) {
       if (chunk.kind === 'change') changes.add(chunk.hash)
       else heads.push(...chunk.heads)
     }
@@ -155,15 +171,15 @@ export class DocCopy extends Copy<DocSource> {
   }
 
   protected override isFold(path: Path): boolean {
-    return !path.startsWith(binary)
+    return !path.startsWith(hashPathPrefix)
   }
 
   /** A snapshot is small, but contains every change that was ever made. Writing and reading a snapshot takes time for each change. */
   protected override get leastCells(): number {
-    return Math.max(super.leastCells, this.#known.size / changesToCell)
+    return Math.max(super.leastCells, this.#changes.size / changesPerCell)
   }
 
-  protected override feed(fresh: readonly Taken<DocSource>[]): boolean {
+  protected override feed(fresh: readonly LoadedCell<DocSource>[]): boolean {
     try {
       return this.#apply(this.#admitAll(this.#changesOf(fresh)))
     } catch (error) {
@@ -172,7 +188,7 @@ export class DocCopy extends Copy<DocSource> {
     }
   }
 
-  protected override feedAnew(all: readonly Taken<DocSource>[]): void {
+  protected override feedAnew(all: readonly LoadedCell<DocSource>[]): void {
     this.reset()
     if (this.feed(all)) return
     this.reset()
@@ -180,9 +196,11 @@ export class DocCopy extends Copy<DocSource> {
     this.#admit(this.#changesOf(all), undefined)
   }
 
-  /** The changes in these cells. The largest snapshot is loaded directly. The others are split into changes. */
-  #changesOf(fresh: readonly Taken<DocSource>[]): Incoming[] {
-    const incoming: Incoming[] = []
+  /**
+   * Extracts the changes from these cells. The largest snapshot is loaded directly; the others are split into changes.
+   */
+  #changesOf(fresh: readonly LoadedCell<DocSource>[]): IncomingChange[] {
+    const incoming: IncomingChange[] = []
     for (const { source } of fresh.toSorted((a, b) => documentSize(b.source) - documentSize(a.source))) {
       for (const chunk of source?.chunks ?? []) {
         if (source === undefined) continue
@@ -192,16 +210,16 @@ export class DocCopy extends Copy<DocSource> {
         }
         try {
           const loaded = automerge().load<PlainFields>(chunk.bytes, { actor: '00' })
-          // Only into an empty document: changes that wait would not notice the ones that a snapshot brings.
-          if (this.#known.size + this.#waiting.size + incoming.length === 0) this.#adopt(loaded, chunk)
+          // Load directly only into an empty document: waiting changes would not be woken by those in the snapshot.
+          if (this.#changes.size + this.#waiting.size + incoming.length === 0) this.#loadSnapshot(loaded, chunk)
           else {
             const backend = automerge().getBackend(this.#doc)
             for (const bytes of backend.getChangesAdded(automerge().getBackend(loaded)))
-              incoming.push({ change: oneChange(bytes), source })
+              incoming.push({ change: parseChange(bytes), source })
             free(loaded)
           }
         } catch (error) {
-          unlessEnded(error)
+          throwIfTerminated(error)
           source.flaw = 'failed'
         }
       }
@@ -209,70 +227,70 @@ export class DocCopy extends Copy<DocSource> {
     return incoming
   }
 
-  #adopt(loaded: A.Doc<PlainFields>, { objects, memoryBytes }: DocumentChunk): void {
+  #loadSnapshot(loaded: A.Doc<PlainFields>, { objects, memoryBytes }: DocumentChunk): void {
     free(this.#doc)
     this.#doc = loaded
     this.#memoryBytes = memoryBytes
     for (const object of objects) this.#objects.set(object.name, object)
     let last: string | undefined
     for (const { hash, deps, actor, startOp, maxOp } of automerge().getChangesMetaSince(loaded, [])) {
-      this.#learn(hash, actor, { startOp, maxOp })
+      this.#indexChange(hash, actor, { startOp, maxOp })
       if (last !== undefined && !(deps.length === 1 && deps[0] === last)) this.#linear = false
       last = hash
     }
   }
 
-  #learn(hash: string, actor: string, known: Known): void {
-    this.#known.set(hash, known)
+  #indexChange(hash: string, actor: string, range: OpRange): void {
+    this.#changes.set(hash, range)
     const changes = this.#actors.get(actor)
-    if (changes === undefined) this.#actors.set(actor, [known])
-    else changes.push(known)
+    if (changes === undefined) this.#actors.set(actor, [range])
+    else changes.push(range)
   }
 
   /** Admits changes, and returns those that can be applied now. */
-  #admitAll(incoming: readonly Incoming[]): Incoming[] {
-    const batch: Incoming[] = []
+  #admitAll(incoming: readonly IncomingChange[]): IncomingChange[] {
+    const batch: IncomingChange[] = []
     this.#admit(incoming, batch)
     this.#reading = undefined
     return batch
   }
 
   /**
-   * Admits each change once everything that it depends on is there. The other changes wait. With a batch, admitted changes are only added to it.
-   * Without one they are applied, and those that fail stay out.
+   * Admits each change whose dependencies are present, and buffers the others. With a `batch`, admitted changes are
+   * only appended to it. Without one, they are applied, and those that fail are excluded.
    */
-  #admit(incoming: readonly Incoming[], batch: Incoming[] | undefined): void {
-    const mayFail = batch === undefined ? failures : Infinity
+  #admit(incoming: readonly IncomingChange[], batch: IncomingChange[] | undefined): void {
+    const failureLimit = batch === undefined ? maxFailures : Infinity
     for (const { source } of incoming) source.waiting++
     const ready = [...incoming].reverse()
-    let careful: Incoming[] = []
+    let unapplied: IncomingChange[] = []
     let failed = 0
     const flush = (): void => {
-      const together = careful
-      careful = []
-      if (together.length === 0 || (together.length > 1 && this.#tryApply(together))) return
-      for (const one of together) this.#forget(one.change)
-      for (const one of together) {
+      const group = unapplied
+      unapplied = []
+      if (group.length === 0 || (group.length > 1 && this.#tryApply(group))) return
+      for (const item of group) this.#unregister(item.change)
+      for (const item of group) {
         if (
-          failed < mayFail &&
-          one.change.deps.every((dep) => this.#known.has(dep)) &&
-          this.#judge(one.change) === undefined
+          failed < failureLimit &&
+          item.change.deps.every((dep) => this.#changes.has(dep)) &&
+          this.#findFlaw(item.change) === undefined
         ) {
-          this.#register(one.change)
-          if (this.#tryApply([one])) continue
-          this.#forget(one.change)
+          this.#register(item.change)
+          if (this.#tryApply([item])) continue
+          this.#unregister(item.change)
         }
-        one.source.flaw = 'failed'
+        item.source.flaw = 'failed'
         failed++
       }
     }
-    for (let next = ready.pop(); next !== undefined || careful.length > 0; next = ready.pop()) {
+    for (let next = ready.pop(); next !== undefined || unapplied.length > 0; next = ready.pop()) {
       if (next === undefined) {
         flush()
         continue
       }
       const { change, source } = next
-      const missing = change.deps.find((dep) => !this.#known.has(dep))
+      const missing = change.deps.find((dep) => !this.#changes.has(dep))
       if (missing !== undefined) {
         const others = this.#waiting.get(missing)
         if (others === undefined) this.#waiting.set(missing, [next])
@@ -280,8 +298,8 @@ export class DocCopy extends Copy<DocSource> {
         continue
       }
       source.waiting--
-      if (!this.#known.has(change.hash)) {
-        const flaw = failed < mayFail ? this.#judge(change) : 'failed'
+      if (!this.#changes.has(change.hash)) {
+        const flaw = failed < failureLimit ? this.#findFlaw(change) : 'failed'
         if (flaw !== undefined) {
           source.flaw = flaw
           continue
@@ -289,30 +307,32 @@ export class DocCopy extends Copy<DocSource> {
         this.#register(change)
         if (batch !== undefined) batch.push(next)
         else {
-          careful.push(next)
-          if (careful.length >= carefulBatch) flush()
+          unapplied.push(next)
+          if (unapplied.length >= guardedBatchSize) flush()
         }
       }
       const woken = this.#waiting.get(change.hash)
-      if (woken === undefined || !this.#known.has(change.hash)) continue
+      if (woken === undefined || !this.#changes.has(change.hash)) continue
       this.#waiting.delete(change.hash)
-      for (const one of woken.reverse()) ready.push(one)
+      for (const waiter of woken.reverse()) ready.push(waiter)
     }
   }
 
-  /** Checks what Automerge cannot handle. */
-  #judge(change: ChangeChunk): Flaw | undefined {
+  /** Returns the flaw that would keep Automerge from handling a change, if any. */
+  #findFlaw(change: ChangeChunk): Flaw | undefined {
     const before = this.#actors.get(change.actor) ?? []
     if (change.seq <= before.length) return 'clash'
     const last = before.at(-1)
     if (change.seq !== before.length + 1 || (last !== undefined && change.startOp <= last.maxOp)) return 'failed'
-    // Operations are numbered after all that their writer knew. Automerge cannot save a gap before a change without operations.
-    const seen = change.deps.reduce((most, dep) => Math.max(most, this.#known.get(dep)?.maxOp ?? 0), 0)
-    if (change.startOp <= seen || (change.maxOp < change.startOp && change.startOp > seen + 1)) return 'failed'
+    // A change's operations are numbered after all those that its writer had seen. Automerge cannot save a numbering
+    // gap before an empty change.
+    const maxSeenOp = change.deps.reduce((max, dep) => Math.max(max, this.#changes.get(dep)?.maxOp ?? 0), 0)
+    if (change.startOp <= maxSeenOp || (change.maxOp < change.startOp && change.startOp > maxSeenOp + 1))
+      return 'failed'
     for (const { name, keyed, made } of change.targets) {
       const object = this.#objects.get(name)
       if (object?.keyed !== keyed) return 'failed'
-      for (const { depth } of made) if (object.depth + depth > objectDepth) return 'deep'
+      for (const { depth } of made) if (object.depth + depth > maxObjectDepth) return 'deep'
     }
     return undefined
   }
@@ -321,26 +341,26 @@ export class DocCopy extends Copy<DocSource> {
     const { hash, actor, startOp, maxOp, memoryBytes } = change
     checkMemory(this.#memoryBytes + memoryBytes)
     this.#memoryBytes += memoryBytes
-    this.#learn(hash, actor, { startOp, maxOp })
+    this.#indexChange(hash, actor, { startOp, maxOp })
     for (const object of change.made) this.#objects.set(object.name, object)
     for (const target of change.targets) {
-      const above = this.#objects.get(target.name)?.depth ?? 0
-      for (const object of target.made) this.#objects.set(object.name, { ...object, depth: above + object.depth })
+      const baseDepth = this.#objects.get(target.name)?.depth ?? 0
+      for (const object of target.made) this.#objects.set(object.name, { ...object, depth: baseDepth + object.depth })
     }
   }
 
-  #forget(change: ChangeChunk): void {
+  #unregister(change: ChangeChunk): void {
     const changes = this.#actors.get(change.actor)
-    const known = this.#known.get(change.hash)
-    if (changes === undefined || known === undefined) return
-    this.#known.delete(change.hash)
+    const range = this.#changes.get(change.hash)
+    if (changes === undefined || range === undefined) return
+    this.#changes.delete(change.hash)
     this.#memoryBytes -= change.memoryBytes
-    changes.splice(changes.indexOf(known), 1)
+    changes.splice(changes.indexOf(range), 1)
     for (const object of [...change.made, ...change.targets.flatMap(({ made }) => made)])
       this.#objects.delete(object.name)
   }
 
-  #tryApply(batch: readonly Incoming[]): boolean {
+  #tryApply(batch: readonly IncomingChange[]): boolean {
     const before = this.#doc
     try {
       this.#doc = automerge().clone(before, { actor: '00' })
@@ -349,8 +369,8 @@ export class DocCopy extends Copy<DocSource> {
         return true
       }
     } catch (error) {
-      unlessEnded(error)
-      // Drop the new document, as if Automerge had not returned the same changes.
+      throwIfTerminated(error)
+      // Discard the new document, as if the round-trip check had failed.
     }
     free(this.#doc)
     this.#doc = before
@@ -358,10 +378,10 @@ export class DocCopy extends Copy<DocSource> {
   }
 
   /**
-   * Returns false if Automerge does not return these changes byte for byte: then the document could be saved but not loaded again. After an
-   * error the document is unusable.
+   * Applies a batch. Returns false if Automerge does not return these changes byte for byte, in which case the document
+   * could be saved but not reloaded. If it throws, the document is unusable.
    */
-  #apply(batch: readonly Incoming[]): boolean {
+  #apply(batch: readonly IncomingChange[]): boolean {
     if (batch.length === 0) return true
     const heads = automerge().getHeads(this.#doc)
     let last: readonly string[] = heads
@@ -372,72 +392,75 @@ export class DocCopy extends Copy<DocSource> {
     }
     if (!isChain) this.#linear = false
     const all = batch.map(({ change }) => change.bytes)
-    const atOnce = heads.length === 0 ? all.length : appliedAtOnce
+    const batchSize = heads.length === 0 ? all.length : maxApplyBatch
     const backend = automerge().getBackend(this.#doc)
-    // For an empty document, reading everything again takes half the time.
+    // For an empty document, rematerializing takes half the time of patching.
     const isPatched = heads.length > 0 && (isChain || all.length === 1)
     for (let at = 0; at < all.length;) {
       const from = at
-      // Automerge takes three times the final memory while it applies changes, so do not apply many large ones at once.
-      for (let more = 0; at < all.length && at - from < atOnce && more < limits.documentItems; at++) {
-        const { startOp, maxOp } = (batch[at] as Incoming).change
+      // Automerge peaks at three times the final memory while applying changes, so limit the operations per call.
+      for (let more = 0; at < all.length && at - from < batchSize && more < limits.documentItems; at++) {
+        const { startOp, maxOp } = (batch[at] as IncomingChange).change
         more += maxOp - startOp
       }
-      const some = all.slice(from, at)
-      if (isPatched) [this.#doc] = automerge().applyChanges(this.#doc, some)
-      else backend.applyChanges(some)
+      const slice = all.slice(from, at)
+      if (isPatched) [this.#doc] = automerge().applyChanges(this.#doc, slice)
+      else backend.applyChanges(slice)
     }
-    if (!isPatched) this.#doc = shown(backend)
-    const given = new Set(batch.map(({ change }) => binaryString(plainContents(change.bytes))))
-    const back = automerge().getChangesSince(this.#doc, heads)
-    return back.length === given.size && back.every((bytes) => given.has(binaryString(plainContents(bytes))))
+    if (!isPatched) this.#doc = materialize(backend)
+    const expected = new Set(batch.map(({ change }) => binaryString(plainContents(change.bytes))))
+    const roundTripped = automerge().getChangesSince(this.#doc, heads)
+    return (
+      roundTripped.length === expected.size &&
+      roundTripped.every((bytes) => expected.has(binaryString(plainContents(bytes))))
+    )
   }
 
-  /** Applies changes from outside, and returns what to write. */
+  /** Applies changes from an external editor, and returns the cell contents to write. */
   receive(change: Change, bytes: Uint8Array): readonly DocSource[] {
-    const most = inflatedTo * bytes.length
-    const chunks = checkGiven(bytes, limits.documentGrowthBytes + limits.documentGrowthRatio * most)
+    const maxBytes = maxInflationRatio * bytes.length
+    const chunks = checkCallerChunks(bytes, limits.documentGrowthBytes + limits.documentGrowthRatio * maxBytes)
     if ('refused' in chunks) {
-      if (chunks.refused === tooMany) this.begin(change, Infinity, most)
+      if (chunks.refused === tooMany) this.begin(change, Infinity, maxBytes)
       throw documentInvalid(`not a change of Automerge: ${chunks.refused}`)
     }
     const sources: DocSource[] = []
-    const incoming: Incoming[] = []
+    const incoming: IncomingChange[] = []
     for (const chunk of chunks) {
       if (chunk.kind !== 'change') throw documentInvalid('a whole document; send its changes')
-      if (this.#known.has(chunk.hash) || this.#holds(chunk.hash)) continue
+      if (this.#changes.has(chunk.hash) || this.#hasChange(chunk.hash)) continue
       const source = new DocSource(chunk.bytes, [chunk])
       sources.push(source)
       incoming.push({ change: chunk, source })
     }
-    const grownBytes = incoming.reduce((sum, one) => sum + one.change.memoryBytes, 0)
+    const grownBytes = incoming.reduce((sum, item) => sum + item.change.memoryBytes, 0)
     const plainBytes = sources.reduce((sum, source) => sum + source.bytes.length, 0)
-    this.begin(change, grownBytes, Math.min(most, plainBytes))
+    this.begin(change, grownBytes, Math.min(maxBytes, plainBytes))
     const batch = this.#admitAll(incoming)
     for (const { flaw } of sources) if (flaw !== undefined) throw documentInvalid(flawMessages[flaw])
     let cause: unknown
     try {
       if (this.#apply(batch)) return sources
     } catch (error) {
-      cause = unlessEnded(error)
+      cause = throwIfTerminated(error)
     }
-    // The cause may be an earlier change that waited for these changes. Rebuilding the copy finds it.
+    // The cause may be an earlier change that was waiting for these. A rebuild isolates it.
     if (batch.some(({ source }) => !sources.includes(source))) this.distrust()
     else throw documentInvalid('Automerge cannot take the change as it is', cause)
     return sources
   }
 
-  /** Whether a cell has this change, which may still wait. */
-  #holds(hash: string): boolean {
+  /** Reports whether any cell contains this change, applied or still waiting. */
+  #hasChange(hash: string): boolean {
     for (const { source } of this.all()) {
       if (source?.chunks.some((chunk) => chunk.kind === 'change' && chunk.hash === hash) === true) return true
     }
     return false
   }
 
-  /** Makes a local edit, and returns what to write. */
-  edit(change: Change, given: Given, make: (fields: PlainFields) => void): readonly DocSource[] {
-    this.begin(change, given.memoryBytes, given.bytes)
+  /** Applies a local edit, and returns the cell contents to write. */
+  edit(change: Change, size: EditSize, make: (fields: PlainFields) => void): readonly DocSource[] {
+    this.begin(change, size.memoryBytes, size.bytes)
     this.#nameActor(change)
     const before = this.#doc
     const after = automerge().change(before, { time: Math.floor(change.nowMs / 1000) }, make)
@@ -448,8 +471,8 @@ export class DocCopy extends Copy<DocSource> {
     const chunks = checkChunks(bytes)
     const [chunk] = 'refused' in chunks ? [] : chunks
     const deep = 'refused' in chunks && chunks.refused === tooDeep
-    if (deep || (chunk?.kind === 'change' && this.#judge(chunk) === 'deep')) {
-      throw new SkeinError('too_deep', `a document may be nested ${objectDepth} deep`, { limit: objectDepth })
+    if (deep || (chunk?.kind === 'change' && this.#findFlaw(chunk) === 'deep')) {
+      throw new SkeinError('too_deep', `a document may be nested ${maxObjectDepth} deep`, { limit: maxObjectDepth })
     }
     if (chunk?.kind !== 'change') {
       throw new SkeinError('too_large', `a value may take ${limits.documentItems} operations, one for each character`)
@@ -463,13 +486,13 @@ export class DocCopy extends Copy<DocSource> {
     if (this.since !== undefined) return
     const prefix = actorPrefix(change.origin, this.key)
     const isUsed = (since: number): boolean => this.#actors.has(actorOf(prefix, since))
-    const since = this.authorSince(change, (one) => sinceOf(one, prefix), isUsed)
+    const since = this.authorSince(change, (cell) => sinceOf(cell, prefix), isUsed)
     const before = this.#doc
     this.#doc = automerge().clone(before, { actor: actorOf(prefix, since) })
     free(before)
   }
 
-  /** Writes changes that are in the copy. */
+  /** Writes cells for changes that have already been applied to the document. */
   put(change: Change, sources: readonly DocSource[], isOwn: boolean): void {
     if (sources.length === 0) return
     const { folded, isWhole } = this.fold(change, sources)
@@ -478,15 +501,16 @@ export class DocCopy extends Copy<DocSource> {
     // Each edit also gets a cell of its own, even if a snapshot in the same delta contains it, so that the history can show it.
     for (const source of sources) {
       const [{ actor, hash }] = source.chunks as readonly [ChangeChunk]
-      // An editor brings back a local edit that was deleted. It does not prove that the other local edits are here.
-      const isBack = !isOwn && actor.startsWith(prefix)
-      this.write(change, isBack ? pathOf(this.placeOf(change, false)) : pathOf(fromHex(hash)), source)
+      // An external editor may resubmit a local edit that was deleted. That does not prove that the other local edits
+      // are present.
+      const isResubmitted = !isOwn && actor.startsWith(prefix)
+      this.write(change, isResubmitted ? pathOf(this.placeOf(change, false)) : pathOf(fromHex(hash)), source)
     }
   }
 
   protected override snapshot(): readonly DocSource[] | undefined {
     const bytes = automerge().save(this.#doc)
-    const chunks = bytes.length > cellBytes ? [] : checkChunks(bytes)
+    const chunks = bytes.length > maxCompactedCellBytes ? [] : checkChunks(bytes)
     if ('refused' in chunks || chunks.length !== 1) return undefined
     try {
       const loaded = automerge().load<PlainFields>(bytes, { actor: '00' })
@@ -500,14 +524,14 @@ export class DocCopy extends Copy<DocSource> {
 
   protected override merged(segment: readonly DocSource[]): DocSource {
     const chunks = segment.flatMap((source) => source.chunks)
-    return new DocSource(joined(chunks.map(({ bytes }) => bytes)), chunks)
+    return new DocSource(concatBytes(chunks.map(({ bytes }) => bytes)), chunks)
   }
 
   get doc(): A.Doc<PlainFields> {
     return this.#doc
   }
 
-  /** Whether there is no concurrent value beside the shown one. */
+  /** Reports whether the visible value has no concurrent value. */
   isAlone(container: object, name: string | number): boolean {
     return (
       automerge()
@@ -530,41 +554,45 @@ export class DocCopy extends Copy<DocSource> {
     return !this.#linear && this.reading.concurrent.length > 0
   }
 
-  /** Values of concurrent writes that are not shown, most recent first. */
+  /** Returns the losing values of concurrent writes, most recent first. */
   #losers(): readonly Written<unknown>[] {
     const losers: Written<unknown>[] = []
     const { numOps, numActors } = automerge().stats(this.#doc)
-    if (numActors < 2 || numOps > searchedOperations) return losers
+    if (numActors < 2 || numOps > maxSearchedOperations) return losers
     const backend = automerge().getBackend(this.#doc)
-    const at = (object: string, name: string | number): void => {
+    const collect = (object: string, name: string | number): void => {
       for (const [kind, value, id] of backend.getAll(object, name).slice(0, -1)) {
-        const shown = kind === 'text' ? backend.text(value as string) : undefined
+        const text = kind === 'text' ? backend.text(value as string) : undefined
         const nested = kind === 'map' || kind === 'list' ? backend.materialize(value as string) : undefined
-        losers.push(this.#written(id ?? (value as string), plainValue(shown ?? nested ?? value)))
+        losers.push(this.#attribute(id ?? (value as string), plainValue(text ?? nested ?? value)))
       }
     }
     for (const patch of backend.diff([], backend.getHeads())) {
       if (patch.action === 'put' && patch.conflict === true) {
         const name = patch.path.at(-1) as string | number
-        at(objectAt(backend, patch.path.slice(0, -1)), name)
+        collect(objectAt(backend, patch.path.slice(0, -1)), name)
       } else if (patch.action === 'insert' && patch.conflicts?.includes(true) === true) {
         const first = patch.path.at(-1) as number
         const object = objectAt(backend, patch.path.slice(0, -1))
-        for (const [offset, conflict] of patch.conflicts.entries()) if (conflict) at(object, first + offset)
+        for (const [offset, conflict] of patch.conflicts.entries()) if (conflict) collect(object, first + offset)
       }
     }
     return losers.sort((a, b) => b.at - a.at || compareDots(b.dot, a.dot))
   }
 
-  /** Adds who wrote an operation's value, and when: from the newest cell with its change, or else from the newest snapshot. */
-  #written(id: string, value: Value): Written<Value> {
+  /**
+   * Attributes an operation's value to its writer and time, using the newest cell that contains its change, or else the
+   * newest snapshot.
+   */
+  #attribute(id: string, value: Value): Written<Value> {
     const [counter, actor] = [Number.parseInt(id), id.slice(id.indexOf('@') + 1)]
-    let cell: Taken<DocSource> | undefined
-    let snapshot: Taken<DocSource> | undefined
-    for (const one of this.all()) {
-      for (const chunk of one.source?.chunks ?? []) {
-        if (chunk.kind === 'document') snapshot = newer(snapshot, one)
-        else if (chunk.actor === actor && chunk.startOp <= counter && counter <= chunk.maxOp) cell = newer(cell, one)
+    let cell: LoadedCell<DocSource> | undefined
+    let snapshot: LoadedCell<DocSource> | undefined
+    for (const loaded of this.all()) {
+      for (const chunk of loaded.source?.chunks ?? []) {
+        if (chunk.kind === 'document') snapshot = newerCell(snapshot, loaded)
+        else if (chunk.actor === actor && chunk.startOp <= counter && counter <= chunk.maxOp)
+          cell = newerCell(cell, loaded)
       }
     }
     const from = cell ?? snapshot
@@ -575,11 +603,11 @@ export class DocCopy extends Copy<DocSource> {
 
 const flawMessages: Readonly<Record<Flaw, string>> = {
   clash: 'its actor has already used this sequence for another change: two writers use one actor id',
-  deep: `the change nests objects more than ${objectDepth} deep`,
+  deep: `the change nests objects more than ${maxObjectDepth} deep`,
   failed: 'the change refers to objects or sequences that the document does not have',
 }
 
-function chunksOf({ source }: Taken<DocSource>): readonly Chunk[] {
+function chunksOf({ source }: LoadedCell<DocSource>): readonly Chunk[] {
   return source?.chunks ?? []
 }
 
@@ -597,10 +625,11 @@ function free(doc: A.Doc<PlainFields>): void {
 }
 
 /**
- * Reads the whole document again. Automerge can also patch its previous reading, but that is wrong for some changes that are applied
- * together: if one removes a value, and another replaces it without knowing that value, the removed value stays.
+ * Rematerializes the whole document. Automerge can instead patch its previous result, but that is wrong for some
+ * batches: if one change removes a value and another overwrites the key without having seen that value, the removed
+ * value stays.
  */
-function shown(backend: ReturnType<typeof A.getBackend>): A.Doc<PlainFields> {
+function materialize(backend: ReturnType<typeof A.getBackend>): A.Doc<PlainFields> {
   const state = { handle: backend, heads: undefined, freeze: false, patchCallback: undefined }
   const doc = backend.materialize('/', undefined, state) as A.Doc<PlainFields>
   backend.updateDiffCursor()
@@ -611,15 +640,18 @@ function equalHeads(a: readonly string[], b: readonly string[]): boolean {
   return [...a].sort().join() === [...b].sort().join()
 }
 
-/** Parses a change from Automerge. Throws if it came from a snapshot with content that the check refuses. */
-function oneChange(bytes: Uint8Array): ChangeChunk {
+/** Parses a change returned by Automerge. Throws if it came from a snapshot whose content fails validation. */
+function parseChange(bytes: Uint8Array): ChangeChunk {
   const chunks = checkChunks(bytes)
   const [chunk] = 'refused' in chunks ? [] : chunks
   if (chunk?.kind !== 'change') throw documentInvalid('a change that the check refuses')
   return chunk
 }
 
-/** The name of an actor for local edits is this prefix and the sequence at which it began. */
+/**
+ * Returns the prefix of the actor id for local edits. The rest of the id is the sequence number at which the actor
+ * started.
+ */
 function actorPrefix(origin: OriginId, key: string): string {
   const name = utf8(`${origin} ${key}`)
   hash128(name, 0, name.length, 0x61, 0x6d, 0, 0)
@@ -630,8 +662,11 @@ function actorOf(prefix: string, since: number): string {
   return prefix + since.toString(16).padStart(16, '0')
 }
 
-/** Reads the number of the actor from its name in a cell with a local edit, or from the third part of a fold's path. */
-function sinceOf({ path, source }: Taken<DocSource>, prefix: string): number | undefined {
+/**
+ * Returns the actor's starting sequence number, from the actor id in a local edit's cell or from the third element of a
+ * compacted cell's path.
+ */
+function sinceOf({ path, source }: LoadedCell<DocSource>, prefix: string): number | undefined {
   const place = pathValue(path)
   if (Array.isArray(place)) {
     const since: unknown = place[2]

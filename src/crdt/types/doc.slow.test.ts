@@ -6,7 +6,7 @@ import type { Delta } from '../delta.ts'
 import { pathOf } from '../merge-cell.ts'
 import { fromHex } from '../../base/bytes.ts'
 import { editing } from '../../../test/support/crdt/types/automerge-edits.test-model.ts'
-import { DocCopy } from './doc-copy.ts'
+import { MaterializedDoc } from './doc-copy.ts'
 import { automergeDoc, doc } from './doc.ts'
 import { binOf } from './document-copy.ts'
 import { Replica as DocumentReplica, unread } from '../../../test/support/crdt/types/documents.test-model.ts'
@@ -330,9 +330,12 @@ describe('Automerge clients', () => {
     a.change(third as Uint8Array)
     a.change(second as Uint8Array)
     expect(a.change(second as Uint8Array)).toBeUndefined()
-    expect([a.value, unread(a.cells, DocCopy).map(({ reason }) => reason)]).toEqual([{}, ['pending', 'pending']])
+    expect([a.value, unread(a.cells, MaterializedDoc).map(({ reason }) => reason)]).toEqual([
+      {},
+      ['pending', 'pending'],
+    ])
     a.change(first as Uint8Array)
-    expect([a.value, unread(a.cells, DocCopy)]).toEqual([{ a: 1, b: 1, c: 1 }, []])
+    expect([a.value, unread(a.cells, MaterializedDoc)]).toEqual([{ a: 1, b: 1, c: 1 }, []])
   })
 
   test('a change that arrives before everything else shows when a snapshot brings the rest', () => {
@@ -343,7 +346,7 @@ describe('Automerge clients', () => {
     expect(a.value).toEqual({})
     a.raw(snapshot)
     expect(a.value).toEqual({ first: 1, second: 2 })
-    expect(unread(a.cells, DocCopy)).toEqual([])
+    expect(unread(a.cells, MaterializedDoc)).toEqual([])
   })
 
   test('changes to a returned document do not affect the entry', () => {
@@ -448,7 +451,7 @@ describe('folding', () => {
     expect(a.value).toEqual({ concurrent: true, n: 139 })
     expect(b.reading).toEqual(a.reading)
     expect(
-      unread(b.cells, DocCopy)
+      unread(b.cells, MaterializedDoc)
         .map(({ reason }) => reason)
         .toSorted(),
     ).toEqual(['malformed', 'malformed', 'pending'])
@@ -522,7 +525,7 @@ describe('deletion', () => {
     a.hear(b.log)
     // The late write of b depends on the deleted document, so it cannot be shown. It is not mixed into the new one.
     expect([a.value, b.value]).toEqual([{ new: 1 }, { new: 1 }])
-    expect(unread(a.cells, DocCopy).map(({ reason }) => reason)).toEqual(['pending'])
+    expect(unread(a.cells, MaterializedDoc).map(({ reason }) => reason)).toEqual(['pending'])
   })
 
   test('when editors bring back changes of a deleted document, its actor ids are not used again', () => {
@@ -574,7 +577,7 @@ describe('hostile changes', () => {
     b.raw(bytes)
     a.hear(b.log)
     expect(a.value).toEqual({ safe: 1, still: 'safe' })
-    expect(unread(a.cells, DocCopy)).toEqual([{ dot: { origin: b.origin, seq: 1 }, reason: 'failed' }])
+    expect(unread(a.cells, MaterializedDoc)).toEqual([{ dot: { origin: b.origin, seq: 1 }, reason: 'failed' }])
     for (let i = 0; i < 70; i++) a.set(['n'], i)
     expect(a.count).toBeLessThan(66)
     b.hear(a.log)
@@ -592,7 +595,7 @@ describe('hostile changes', () => {
     c.hear([...b.log, ...a.log])
     expect(b.value).toEqual(a.value)
     expect(c.value).toEqual(a.value)
-    expect(unread(c.cells, DocCopy).map(({ reason }) => reason)).toEqual(['clash'])
+    expect(unread(c.cells, MaterializedDoc).map(({ reason }) => reason)).toEqual(['clash'])
   })
 
   test('objects that exceed the nesting limit step by step are refused', () => {
@@ -620,7 +623,7 @@ describe('hostile changes', () => {
     a.raw(bad)
     a.raw(Uint8Array.from(good.changes.flatMap((bytes) => [...bytes])), 'good')
     expect(json(a.value)).toEqual(json(A.toJS(good.doc)))
-    expect(unread(a.cells, DocCopy).map(({ reason }) => reason)).toEqual(['failed'])
+    expect(unread(a.cells, MaterializedDoc).map(({ reason }) => reason)).toEqual(['failed'])
   })
 })
 

@@ -1,41 +1,43 @@
 /**
- * The doc: an Automerge document of maps, lists, texts and counters. doc-copy.ts keeps it in memory. This file has its operations.
+ * The doc: an Automerge document of maps, lists, texts and counters. This file defines its operations; doc-copy.ts
+ * materializes it.
  *
- * The value is plain JSON: texts and counters as strings and numbers, dates in ISO form, large integers as the nearest number.
+ * The value is plain JSON: texts become strings, counters numbers, dates ISO strings, and large integers the nearest
+ * number.
  */
 import { SkeinError } from '../../base/errors.ts'
 import { encodeValue } from '../../base/msgpack.ts'
 import type { Value } from '../../base/value.ts'
 import type { Cells, Change, CrdtType } from '../type.ts'
 import { invalidArgument, listArgument, type Arguments } from './arguments.ts'
-import { objectDepth } from './automerge-check.ts'
+import { maxObjectDepth } from './automerge-check.ts'
 import { isContainer, memoryFor, plainValue, put, sameJson, type PlainFields } from './automerge-values.ts'
-import { DocCopy } from './doc-copy.ts'
-import { bytesArgument, copyBehind, isTooLarge, withCopy } from './document-copy.ts'
-import { automerge, automergeEnd, unlessEnded } from './document-libraries.ts'
+import { MaterializedDoc } from './doc-copy.ts'
+import { bytesArgument, materializeDocument, isTooLarge, withDocument } from './document-copy.ts'
+import { automerge, automergeTermination, throwIfTerminated } from './document-libraries.ts'
 
-/** Once Automerge has terminated, replaces all later errors by that one. */
+/** Calls `run`. Once Automerge has terminated, every error is replaced by the termination error. */
 function guarded<T>(run: () => T): T {
   try {
     return run()
   } catch (error) {
-    throw unlessEnded(error)
+    throw throwIfTerminated(error)
   }
 }
 
-function open(cells: Cells): DocCopy {
-  return copyBehind(cells, DocCopy)
+function open(cells: Cells): MaterializedDoc {
+  return materializeDocument(cells, MaterializedDoc)
 }
 
-function withDoc(cells: Cells, change: Change, run: (copy: DocCopy) => void): undefined {
-  return guarded(() => withCopy(cells, change, DocCopy, run))
+function withDoc(cells: Cells, change: Change, run: (copy: MaterializedDoc) => void): undefined {
+  return guarded(() => withDocument(cells, change, MaterializedDoc, run))
 }
 
 type Name = string | number
 
 function pathArgument(args: Arguments): readonly [...Name[], Name] {
-  const given = listArgument(args, 'path')
-  const names = given.map((name, at): Name => {
+  const input = listArgument(args, 'path')
+  const names = input.map((name, at): Name => {
     if (typeof name === 'string') {
       if (name === '__proto__') throw new SkeinError('reserved_name', 'a field cannot be called __proto__')
       if (!name.isWellFormed()) throw new SkeinError('invalid_value', 'a field name holds a lone surrogate')
@@ -44,12 +46,12 @@ function pathArgument(args: Arguments): readonly [...Name[], Name] {
     if (typeof name === 'number' && Number.isSafeInteger(name) && name >= 0) return name
     throw invalidArgument(`path[${at}]`, 'a field name or a position from 0', name)
   })
-  if (names.length === 0 || names.length > objectDepth)
-    throw invalidArgument('path', `an array of 1 to ${objectDepth} names`, given)
+  if (names.length === 0 || names.length > maxObjectDepth)
+    throw invalidArgument('path', `an array of 1 to ${maxObjectDepth} names`, input)
   return names as unknown as readonly [...Name[], Name]
 }
 
-/** The member of a container. Undefined if a map has none of that name, or for the end of a list. */
+/** Returns a container's member, or undefined for a missing map key or the end of a list. */
 function member(container: PlainFields | unknown[], name: Name, at: number): unknown {
   if (!Array.isArray(container)) {
     if (typeof name === 'string') return Object.hasOwn(container, name) ? container[name] : undefined
@@ -64,8 +66,8 @@ function member(container: PlainFields | unknown[], name: Name, at: number): unk
   return container[name]
 }
 
-/** The container for the last name of a path. Undefined if it does not exist yet. */
-function holder(root: PlainFields, path: readonly Name[]): PlainFields | unknown[] | undefined {
+/** Returns the container of a path's last element, or undefined if it does not exist yet. */
+function findContainer(root: PlainFields, path: readonly Name[]): PlainFields | unknown[] | undefined {
   let container: PlainFields | unknown[] = root
   for (const [at, name] of path.slice(0, -1).entries()) {
     const next = member(container, name, at)
@@ -76,8 +78,8 @@ function holder(root: PlainFields, path: readonly Name[]): PlainFields | unknown
   return container
 }
 
-/** The same container within a change. Creates missing maps on the way. */
-function writableHolder(fields: PlainFields, path: readonly Name[]): PlainFields | unknown[] {
+/** Like `findContainer`, but inside an Automerge change, and creates missing maps along the path. */
+function writableContainer(fields: PlainFields, path: readonly Name[]): PlainFields | unknown[] {
   let into = fields
   for (const name of path.slice(0, -1)) {
     if (into[name] === undefined) into[name] = {}
@@ -103,16 +105,16 @@ export const doc: CrdtType<Value> = {
           if (value === undefined) throw invalidArgument('value', 'a value', value)
           const bytes = encodeValue(value)
           const last = path.at(-1) as Name
-          const container = holder(copy.doc, path)
+          const container = findContainer(copy.doc, path)
           if (container !== undefined) {
-            const there = member(container, last, path.length - 1)
-            if (there !== undefined && copy.isAlone(container, last) && sameJson(plainValue(there), bytes)) return
+            const current = member(container, last, path.length - 1)
+            if (current !== undefined && copy.isAlone(container, last) && sameJson(plainValue(current), bytes)) return
           } else if (path.some((name) => typeof name === 'number')) {
             throw new SkeinError('out_of_range', 'the path leads into a list that does not exist')
           }
-          const given = { bytes: bytes.length, memoryBytes: memoryFor(value) }
-          const edits = copy.edit(change, given, (fields) =>
-            put(writableHolder(fields, path) as PlainFields, last, value),
+          const size = { bytes: bytes.length, memoryBytes: memoryFor(value) }
+          const edits = copy.edit(change, size, (fields) =>
+            put(writableContainer(fields, path) as PlainFields, last, value),
           )
           copy.put(change, edits, true)
         }),
@@ -123,10 +125,10 @@ export const doc: CrdtType<Value> = {
         withDoc(cells, change, (copy) => {
           const path = pathArgument(args)
           const last = path.at(-1) as Name
-          const container = holder(copy.doc, path)
+          const container = findContainer(copy.doc, path)
           if (container === undefined || member(container, last, path.length - 1) === undefined) return
           const edits = copy.edit(change, { bytes: 0, memoryBytes: 0 }, (fields) => {
-            const into = writableHolder(fields, path)
+            const into = writableContainer(fields, path)
             if (Array.isArray(into)) into.splice(last as number, 1)
             else Reflect.deleteProperty(into, last)
           })
@@ -143,8 +145,9 @@ export const doc: CrdtType<Value> = {
     try {
       return guarded(() => open(cells).reading)
     } catch (error) {
-      const failure = isTooLarge(error) ? error : automergeEnd()
-      // No bytes are known that pass all checks and still cannot be read. If there are any, the document reads as empty.
+      const failure = isTooLarge(error) ? error : automergeTermination()
+      // No input is known that passes validation and still cannot be read. Should one exist, the document reads as
+      // empty.
       return { value: {}, concurrent: [], ...(failure !== undefined && { failure }) }
     }
   },
@@ -157,7 +160,10 @@ export const doc: CrdtType<Value> = {
   },
 }
 
-/** A separate copy of the whole document, with an actor of its own. The caller may edit it, and write the changes with `change`. */
+/**
+ * Returns an independent copy of the document, with its own actor. The caller may edit it and submit the edits with
+ * `change`.
+ */
 export function automergeDoc(cells: Cells): Readonly<PlainFields> {
   // Not a clone: parts of it would still belong to the original, which may be freed.
   return guarded(() => {

@@ -1,9 +1,9 @@
 /**
- * Loads Yjs and Automerge when the first document is used. They take 70 ms of processor time at startup and 25 MB of
- * memory, and most fleets have no documents. Loading is synchronous, like reading and writing an entry.
+ * Loads Yjs and Automerge lazily, on first use of a document. They cost 70 ms of CPU at startup and 25 MB of memory,
+ * and most fleets have no documents. Loading is synchronous, like reading and writing an entry.
  *
- * This loads the same module that an `import` would, and not the CommonJS build beside it. Programs that embed a node
- * pass documents to it, and a library that is loaded twice has two incompatible sets of classes.
+ * The module loaded is the one that `import` would resolve, not the CommonJS build. Applications that embed a node pass
+ * documents to it, and a library loaded twice has two incompatible sets of classes.
  */
 import { createRequire } from 'node:module'
 import { fileURLToPath } from 'node:url'
@@ -20,28 +20,28 @@ export function yjs(): typeof Yjs {
   return (loadedYjs ??= load(fileURLToPath(import.meta.resolve('yjs'))) as typeof Yjs)
 }
 
-let ended: SkeinError | undefined
+let terminationError: SkeinError | undefined
 
 /**
- * Why Automerge can no longer be used in this process. Its WebAssembly module terminates when it runs out of memory.
- * It cannot be loaded a second time, because the first instance would keep its memory.
+ * Returns the error that made Automerge unusable in this process, if any. Its WebAssembly module terminates when it
+ * runs out of memory, and cannot be reloaded because the first instance would keep its memory.
  */
-export function automergeEnd(): SkeinError | undefined {
-  return ended
+export function automergeTermination(): SkeinError | undefined {
+  return terminationError
 }
 
-/** Returns an error of Automerge, or throws if the module has terminated with it. */
-export function unlessEnded(error: unknown): unknown {
+/** Returns `error`, or throws `documents_failed` if the Automerge module has terminated. */
+export function throwIfTerminated(error: unknown): unknown {
   // Our own errors without a cause do not come from Automerge.
   if (error instanceof SkeinError && error.cause === undefined) return error
-  if (ended === undefined && loadedAutomerge !== undefined) {
+  if (terminationError === undefined && loadedAutomerge !== undefined) {
     try {
       loadedAutomerge.free(loadedAutomerge.init())
     } catch (cause) {
       // wasm-bindgen throws this after the module has terminated. Other errors may be temporary, such as a stack
       // overflow.
       if (!(cause instanceof Error && cause.message === 'Module terminated')) return error
-      ended = new SkeinError(
+      terminationError = new SkeinError(
         'documents_failed',
         'Automerge has terminated in this process: restart the process',
         {},
@@ -49,7 +49,7 @@ export function unlessEnded(error: unknown): unknown {
       )
     }
   }
-  if (ended !== undefined) throw ended
+  if (terminationError !== undefined) throw terminationError
   return error
 }
 
@@ -57,7 +57,10 @@ export function automerge(): typeof Automerge {
   return (loadedAutomerge ??= load(automergePath()) as typeof Automerge)
 }
 
-/** The published package contains a copy, for programs that do not install Automerge themselves. */
+/**
+ * Resolves Automerge, falling back to the copy bundled in the published package for applications that do not install
+ * it.
+ */
 function automergePath(): string {
   try {
     return fileURLToPath(import.meta.resolve('@automerge/automerge'))

@@ -1,10 +1,10 @@
 /**
- * Whether something exists, as the siblings of one cell. The set and the flag share this. Adding writes `true`.
- * Dropping supersedes the live siblings and writes nothing, so a concurrent add survives: adding wins
- * (observed-remove; Bieniusa et al., 2012, without tombstones). A drop that must win over concurrent adds writes
- * `false` instead, a *negative*. It is an ordinary sibling, hashed and synchronised like any other.
+ * Existence of an element, encoded in the siblings of one cell; shared by the set and the flag. An add writes `true`. A
+ * remove supersedes the live siblings and writes nothing, so a concurrent add survives (add-wins observed-remove;
+ * Bieniusa et al., 2012, without tombstones). A remove that must win over concurrent adds instead writes `false`, a
+ * *negative*: an ordinary sibling, hashed and replicated like any other.
  *
- * A negative stays until it expires, or until somebody who has seen it adds the thing again.
+ * A negative remains until it expires or a writer that has seen it adds the element again.
  */
 import type { Path, Sibling, Siblings } from '../merge-cell.ts'
 import { holdsOnly, lastsUntil } from '../change.ts'
@@ -17,8 +17,8 @@ export function isNegative(sibling: Sibling): boolean {
   return sibling.value.length === 1 && sibling.value[0] === negative[0]
 }
 
-/** The sibling that decides: a negative, if there is one. */
-export function decisive(siblings: Siblings): Sibling | undefined {
+/** Returns the sibling that overrides all others: a negative, if there is one. */
+export function findNegative(siblings: Siblings): Sibling | undefined {
   return siblings.find(isNegative)
 }
 
@@ -31,23 +31,26 @@ export function exists(siblings: Siblings): boolean {
 }
 
 export function add(cells: Cells, change: Change, path: Path): void {
-  const there = cells.get(path)
+  const siblings = cells.get(path)
   const { expires } = change
-  // An add with an expiry must not shorten the life of one that lasts longer.
-  if (expires > 0 && exists(there) && there.some((one) => lastsUntil(expires, one))) return
-  if (!holdsOnly(there, positive, expires)) change.putBytes(path, positive)
+  // An expiring add must not shorten the lifetime of a longer-lived one.
+  if (expires > 0 && exists(siblings) && siblings.some((sibling) => lastsUntil(expires, sibling))) return
+  if (!holdsOnly(siblings, positive, expires)) change.putBytes(path, positive)
 }
 
-/** If nothing positive is live, there is nothing to supersede, and an existing negative keeps its effect. */
+/** Removes the element (add-wins). Does nothing if no positive is live, so an existing negative stays in effect. */
 export function drop(cells: Cells, change: Change, path: Path): void {
   if (cells.get(path).some(isPositive)) change.remove(path)
 }
 
-/** Writes a negative even if nothing is live here: the adds that it must win over may not have arrived yet. */
+/**
+ * Removes the element (remove-wins). Writes a negative even if nothing is live, because the adds that it must override
+ * may not have arrived yet.
+ */
 export function forbid(cells: Cells, change: Change, path: Path): void {
-  const there = cells.get(path)
+  const siblings = cells.get(path)
   const { expires } = change
-  // A prohibition with an expiry must not shorten one that lasts longer.
-  if (expires > 0 && there.some((one) => isNegative(one) && lastsUntil(expires, one))) return
-  if (!holdsOnly(there, negative, expires)) change.putBytes(path, negative)
+  // An expiring negative must not shorten the lifetime of a longer-lived one.
+  if (expires > 0 && siblings.some((sibling) => isNegative(sibling) && lastsUntil(expires, sibling))) return
+  if (!holdsOnly(siblings, negative, expires)) change.putBytes(path, negative)
 }

@@ -1,11 +1,11 @@
 /**
- * The flag: one cell for yes or no. Enabling wins over a concurrent disabling, unless that was made with `wins:
- * 'disable'`. See existence.ts for the mechanism. A flag that was never written is false.
+ * The flag: a boolean in one cell, false until written. An enable wins over a concurrent disable, unless the disable
+ * specifies `wins: 'disable'`. See existence.ts for the mechanism.
  */
 import { rootPath } from '../merge-cell.ts'
 import type { CrdtType } from '../type.ts'
 import { choiceArgument } from './arguments.ts'
-import { add, decisive, drop, exists, forbid } from './existence.ts'
+import { add, findNegative, drop, exists, forbid } from './existence.ts'
 
 export const flag: CrdtType<boolean> = {
   id: 5,
@@ -23,12 +23,12 @@ export const flag: CrdtType<boolean> = {
     disable: {
       parameters: [],
       run(cells, change, args) {
-        const take = choiceArgument(args, 'wins', ['enable', 'disable'], 'enable') === 'enable' ? drop : forbid
-        take(cells, change, rootPath)
+        const disable = choiceArgument(args, 'wins', ['enable', 'disable'], 'enable') === 'enable' ? drop : forbid
+        disable(cells, change, rootPath)
       },
     },
   },
-  foremost: decisive,
+  foremost: findNegative,
   read(cells) {
     return { value: exists(cells.get(rootPath)), concurrent: [] }
   },

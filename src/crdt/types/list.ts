@@ -1,24 +1,24 @@
 /**
- * The list: an ordered sequence with insert, move and remove. An item has a value cell and a position cell under its
- * id [origin, seq, index], the dot and index of its creation. It exists while its value is live. A move overwrites
- * the position. So of two concurrent moves the newest wins, and the item is neither duplicated nor lost. A removal
- * supersedes both cells and leaves nothing behind.
+ * The list: an ordered sequence with insert, move and remove. Each item has a value cell and a position cell, addressed
+ * by its id [origin, seq, index], the dot and index of its creation. An item exists while its value is live. A move
+ * overwrites the position, so the newer of two concurrent moves wins and the item is neither duplicated nor lost. A
+ * removal supersedes both cells and leaves no tombstone.
  *
- * Positions are dense, so removed neighbours of an item are not needed. They are paths in the tree of Fugue (Weidner
- * & Kleppmann, The Art of the Fugue, 2023), read as left children, parent, right children. Runs of one writer are
- * siblings under one parent (Weidner's position strings). A step down is (side, origin, n), where n = (seq, index)
- * comes from the delta that wrote it. So no two positions are equal. The steps of one origin under one parent are a
+ * Positions are dense, so an item does not depend on removed neighbours. They are paths in a Fugue tree (Weidner &
+ * Kleppmann, The Art of the Fugue, 2023), traversed in order: left children, parent, right children. One writer's runs
+ * are siblings under one parent (Weidner's position strings). Each step is (side, origin, n), where n = (seq, index)
+ * comes from the delta that wrote it, so positions are unique. The steps of one origin under one parent form a
  * *waypoint*, ordered by n: ascending on the right side, for typing forwards, and descending on the left, for typing
  * backwards.
  *
- * The position of a new item (`placeBetween`): it may be a child of any ancestor of its neighbours, and the shortest
- * is taken, so that alternating writers do not nest ever deeper. But next to an item of its own, a writer stays in
- * the *branch* of the newest such item: its waypoint from that item on, with everything below. Nobody can write below
- * a step without having seen it. So everything that one writer puts side by side without seeing others is one branch
- * that no concurrent item gets into. Runs never interleave, whether they were written forwards, backwards or mixed
+ * A new item (`placeBetween`) may be a child of any ancestor of its neighbours. The shortest position is chosen, so
+ * that alternating writers do not nest ever deeper. Next to its own items, however, a writer stays in the *branch* of
+ * the newest such item: its waypoint from that item on, with all descendants. No writer can insert below a step that it
+ * has not seen. Everything that one writer inserts contiguously without seeing others is therefore one branch that no
+ * concurrent item can enter. Runs never interleave, whether written forwards, backwards or mixed
  * (docs/internals/decisions/list.md).
  *
- * Positions are not rebalanced: if insertions close in on one point from both sides in turn, each adds a step.
+ * Positions are not rebalanced: insertions that converge on one point from alternating sides add one step each.
  */
 import { AssertionError } from '../../base/assert.ts'
 import { binaryString, fromBinaryString } from '../../base/bytes.ts'
@@ -28,7 +28,7 @@ import { firstIndex } from '../../base/search.ts'
 import type { Value } from '../../base/value.ts'
 import { noSiblings, type Path, type Sibling, type Siblings } from '../merge-cell.ts'
 import { readOrigin, writeOrigin, type OriginId } from '../dot.ts'
-import type { Cells, Change, CrdtType, Reading, Remembered, Written } from '../type.ts'
+import type { Cells, Change, CrdtType, Reading, MemoValue, Written } from '../type.ts'
 import { integerArgument, valueArguments, type Arguments } from './arguments.ts'
 import { copyOf, freeze, mostRecentFirst, valueOf, type Loser } from './reading.ts'
 
@@ -36,7 +36,7 @@ const left = 0
 const right = 1
 type Side = typeof left | typeof right
 
-/** Identifies an item forever, whatever happens to its position. */
+/** Identifies an item permanently, regardless of moves. */
 export interface ItemId {
   readonly origin: OriginId
   readonly seq: number
@@ -81,7 +81,7 @@ function sharedSteps(a: ItemPosition, b: ItemPosition): number {
   return shared
 }
 
-/** The last step of a neighbour, if `origin` put it there. */
+/** Returns a neighbour's last step if `origin` wrote it. */
 function ownStep(position: ItemPosition | undefined, origin: OriginId): PositionStep | undefined {
   const last = position?.at(-1)
   return last?.origin === origin ? last : undefined
@@ -92,12 +92,12 @@ function isNewer(a: ItemId, b: ItemId): boolean {
 }
 
 /**
- * Returns the shortest position strictly between two neighbours that ends in an unused step of `origin`. A missing
+ * Returns the shortest position strictly between two neighbours that ends in an unused step of `origin`. An undefined
  * neighbour is an end of the list; otherwise `before` < `after`.
  *
- * If `origin` itself put one of the neighbours there, the position must also be in the branch of the newest such
- * neighbour: this neighbour, the newer steps of `origin` beside it in the tree, and everything below them. The head of
- * this file gives the reason. There always is such a position: a child of one of the neighbours.
+ * If `origin` placed one of the neighbours, the position must also lie in the branch of the newest such neighbour: that
+ * neighbour, the newer steps of `origin` beside it in the tree, and their descendants. The file header explains why.
+ * Such a position always exists: a child of one of the neighbours.
  */
 export function placeBetween(
   before: ItemPosition | undefined,
@@ -125,8 +125,12 @@ export function placeBetween(
   const inBranch = (step: PositionStep, depth: number, path: ItemPosition): boolean => {
     if (last === undefined || (path === branch && depth > lastDepth)) return true
     if (depth < lastDepth || (path !== branch && shared < lastDepth)) return false
-    const there = depth === lastDepth ? step : (path[lastDepth] as PositionStep)
-    return there.side === last.side && there.origin === origin && (there === step || !isNewer(last, there))
+    const branchStep = depth === lastDepth ? step : (path[lastDepth] as PositionStep)
+    return (
+      branchStep.side === last.side &&
+      branchStep.origin === origin &&
+      (branchStep === step || !isNewer(last, branchStep))
+    )
   }
 
   const deepest = Math.max(before?.length ?? 0, after?.length ?? 0)
@@ -147,9 +151,9 @@ export function placeBetween(
 const writer = new Writer()
 
 /**
- * One array: the foreign origins, then each step as ref * 4 + side * 2 + (1 if an index follows), seq, and the index
- * unless it is 0. `ref` is 0 for the item's origin, else 1 + the index of the origin. If the last step equals the
- * item's id, only its first number is written. So the next item in a run takes two bytes.
+ * Encodes a position as one array: the foreign origins, then each step as ref * 4 + side * 2 + (1 if an index follows),
+ * seq, and the index unless it is 0. `ref` is 0 for the item's origin, otherwise 1 + the index of the origin. If the
+ * last step equals the item's id, only its first number is written, so the next item in a run takes two bytes.
  */
 export function encodePosition(position: ItemPosition, id: ItemId): Uint8Array {
   const others: OriginId[] = []
@@ -175,7 +179,7 @@ export function encodePosition(position: ItemPosition, id: ItemId): Uint8Array {
   return writer.finish()
 }
 
-/** Throws `malformed`. */
+/** Decodes a position. Throws `malformed` for invalid bytes. */
 export function decodePosition(bytes: Uint8Array, id: ItemId): ItemPosition {
   const reader = new Reader(bytes)
   let items = reader.array()
@@ -209,7 +213,7 @@ export function decodePosition(bytes: Uint8Array, id: ItemId): ItemPosition {
 const valueHead = '\x92\xa1v'
 const positionHead = '\x92\xa1p'
 
-/** The common end of both paths of an item. */
+/** Returns the common suffix of an item's two cell paths. */
 function tailOf({ origin, seq, index }: ItemId): string {
   writer.begin()
   writer.array(3)
@@ -239,22 +243,22 @@ interface Item {
   value: Value | undefined
   position: ItemPosition
   isListed: boolean
-  /** How many siblings are live in the value cell of the item, and in its position cell. */
+  /** The number of live siblings in the item's value cell and in its position cell. */
   values: number
   positions: number
   sizeBytes: number
 }
 
 function compareItems(a: Item, b: Item): number {
-  // Only forged cells can share a position. All replicas must order them alike.
+  // Only forged cells can share a position, but all replicas must still order them identically.
   return comparePositions(a.position, b.position) || (a.tail < b.tail ? -1 : a.tail > b.tail ? 1 : 0)
 }
 
 function newestReadable<T>(siblings: Siblings, read: (sibling: Sibling) => T | undefined): [Sibling, T] | undefined {
   for (let at = siblings.length - 1; at >= 0; at--) {
     const sibling = siblings[at] as Sibling
-    const found = read(sibling)
-    if (found !== undefined) return [sibling, found]
+    const result = read(sibling)
+    if (result !== undefined) return [sibling, result]
   }
   return undefined
 }
@@ -268,28 +272,30 @@ function newestPosition(id: ItemId, siblings: Siblings): [Sibling, ItemPosition]
     try {
       return decodePosition(value, id)
     } catch {
-      // Invalid content of a faulty peer. An older position may be readable.
+      // Invalid content from a faulty peer. An older position may be readable.
       return undefined
     }
   })
 }
 
-/** The position of an item that has none (an expired move, invalid content): in its writer's first waypoint. */
+/**
+ * Returns the fallback position of an item without one (expired move, invalid content), in its writer's first waypoint.
+ */
 function firstPosition(id: ItemId): ItemPosition {
   return [{ side: right, ...id }]
 }
 
 type Cell = readonly [Path, Siblings]
 
-/** Memory of an item besides its value, and of a step that it shares with a neighbour. Measured with lists of 5,000. */
+/** Memory of an item excluding its value, and of a step shared with a neighbour. Measured on lists of 5,000 items. */
 const itemWeight = 560
 const stepWeight = 8
 
 /**
- * The items in order, kept between calls. Each call decodes only the cells that have changed. It keeps no siblings,
- * because those of a replica are views of pages that are replaced at each write.
+ * The sorted items, cached between calls. Each call decodes only the cells that changed. Siblings are not retained,
+ * because a replica's siblings are views into pages that every write replaces.
  */
-class SortedItems implements Remembered {
+class SortedItems implements MemoValue {
   /** The list is valid until the next call of `SortedItems.of`, which may change it. */
   readonly items: Item[] = []
   /** Items with a position but no value: removed while another writer moved them. */
@@ -299,10 +305,10 @@ class SortedItems implements Remembered {
   readonly #withBytes = new Set<Item>()
   readonly #byTail = new Map<string, Item>()
   #version: number | undefined
-  /** The previous cells, for callers that cannot tell what changed. */
-  #seen: readonly Cell[] = []
-  /** The value that all readers share. */
-  #shown: readonly Value[] | undefined
+  /** The previous cells, for cell sources that cannot report what changed. */
+  #previousCells: readonly Cell[] = []
+  /** The frozen value shared by all readers. */
+  #cachedValues: readonly Value[] | undefined
   weight = 0
 
   static of(cells: Cells): SortedItems {
@@ -314,7 +320,7 @@ class SortedItems implements Remembered {
       sorted = new SortedItems()
       changed = sorted.#changed(cells) ?? [...cells.all()]
     }
-    if (changed.length > 0) sorted.#takeUp(changed)
+    if (changed.length > 0) sorted.#applyChanges(changed)
     sorted.#version = version
     memo.value = sorted
     return sorted
@@ -327,9 +333,9 @@ class SortedItems implements Remembered {
 
   static read(cells: Cells): Reading<readonly Value[]> {
     const sorted = SortedItems.of(cells)
-    const shown = (sorted.#shown ??= Object.freeze(sorted.items.map(({ value }) => value as Value)))
+    const values = (sorted.#cachedValues ??= Object.freeze(sorted.items.map(({ value }) => value as Value)))
     return {
-      value: sorted.#withBytes.size === 0 ? shown : copyOf(shown),
+      value: sorted.#withBytes.size === 0 ? values : copyOf(values),
       concurrent: sorted.#contested.size === 0 ? [] : sorted.#losers(cells),
     }
   }
@@ -339,8 +345,8 @@ class SortedItems implements Remembered {
     const losers: Loser[] = []
     for (const { tail } of [...this.#contested].sort(compareItems)) {
       const siblings = cells.get(valueHead + tail)
-      const shown = newestValue(siblings)?.[0]
-      for (const sibling of siblings) if (sibling !== shown) losers.push({ sibling, shown: valueOf(sibling) })
+      const winner = newestValue(siblings)?.[0]
+      for (const sibling of siblings) if (sibling !== winner) losers.push({ sibling, shown: valueOf(sibling) })
     }
     return mostRecentFirst(losers.filter(({ shown }) => shown !== undefined))
   }
@@ -354,24 +360,24 @@ class SortedItems implements Remembered {
   }
 
   #compare(cells: readonly Cell[]): readonly Cell[] {
-    const before = this.#seen
+    const before = this.#previousCells
     const changed: Cell[] = []
     let at = 0
     for (const cell of cells) {
       for (; at < before.length && (before[at] as Cell)[0] < cell[0]; at++) {
         changed.push([(before[at] as Cell)[0], noSiblings])
       }
-      const known = before[at]?.[0] === cell[0] ? before[at++] : undefined
-      if (known?.[1] !== cell[1]) changed.push(cell)
+      const previous = before[at]?.[0] === cell[0] ? before[at++] : undefined
+      if (previous?.[1] !== cell[1]) changed.push(cell)
     }
     for (const [path] of before.slice(at)) changed.push([path, noSiblings])
-    this.#seen = cells
+    this.#previousCells = cells
     return changed
   }
 
-  #takeUp(cells: readonly Cell[]): void {
-    this.#shown = undefined
-    // Above this share, sorting everything is cheaper than splicing each item. A guess.
+  #applyChanges(cells: readonly Cell[]): void {
+    this.#cachedValues = undefined
+    // Above this fraction, a full sort is cheaper than splicing each item. Untuned.
     const isPatch = cells.length * 8 < this.items.length
     const touched = new Set<Item>()
     for (const [path, siblings] of cells) {
@@ -389,9 +395,9 @@ class SortedItems implements Remembered {
         item.sizeBytes = siblings.reduce((sum, sibling) => sum + sibling.value.length, 0)
       } else {
         const position = newestPosition(item.id, siblings)?.[1] ?? firstPosition(item.id)
-        // In a long list it takes 0.1 ms to take an item out and put it back.
+        // Removing and reinserting an item takes 0.1 ms in a long list.
         if (comparePositions(position, item.position) !== 0) {
-          if (isPatch) this.#list(item, false)
+          if (isPatch) this.#setListed(item, false)
           item.position = position
         }
         item.positions = siblings.length
@@ -404,7 +410,7 @@ class SortedItems implements Remembered {
       else this.#contested.delete(item)
       if (item.values === 0 && item.positions === 0) this.#byTail.delete(item.tail)
       else this.weight += weightOf(item)
-      if (isPatch) this.#list(item, item.value !== undefined)
+      if (isPatch) this.#setListed(item, item.value !== undefined)
     }
     if (!isPatch) this.#sort()
   }
@@ -431,8 +437,8 @@ class SortedItems implements Remembered {
     return item
   }
 
-  /** Takes the item out of the list, or puts it where it belongs. */
-  #list(item: Item, isListed: boolean): void {
+  /** Removes the item from the list, or inserts it in sort order. */
+  #setListed(item: Item, isListed: boolean): void {
     if (item.isListed === isListed) return
     item.isListed = isListed
     const at = indexOf(this.items, item)
@@ -453,25 +459,28 @@ class SortedItems implements Remembered {
   }
 }
 
-/** Neighbours share most of their steps, which may be thousands. Keep these in memory only once. */
+/** Deduplicates steps in memory. Neighbours share most of theirs, and there may be thousands. */
 function shareSteps(item: Item, ...neighbours: readonly (Item | undefined)[]): void {
   const { position } = item
-  const counts = neighbours.map((one) => (one === undefined ? 0 : sharedSteps(one.position, position)))
-  const most = Math.max(...counts)
-  const nearest = neighbours[counts.indexOf(most)]
-  if (nearest !== undefined && most > 0) item.position = [...nearest.position.slice(0, most), ...position.slice(most)]
+  const counts = neighbours.map((neighbour) =>
+    neighbour === undefined ? 0 : sharedSteps(neighbour.position, position),
+  )
+  const maxShared = Math.max(...counts)
+  const nearest = neighbours[counts.indexOf(maxShared)]
+  if (nearest !== undefined && maxShared > 0)
+    item.position = [...nearest.position.slice(0, maxShared), ...position.slice(maxShared)]
 }
 
 function weightOf({ position, sizeBytes }: Item): number {
   return itemWeight + stepWeight * position.length + 2 * sizeBytes
 }
 
-/** The index of an item, or where it belongs. */
+/** Returns an item's index, or its insertion point. */
 function indexOf(items: readonly Item[], item: Item): number {
   return firstIndex(items.length, (at) => compareItems(items[at] as Item, item) >= 0)
 }
 
-function place(args: Arguments, name: string, length: number, last: number): number {
+function indexArgument(args: Arguments, name: string, length: number, last: number): number {
   const at = integerArgument(args, name)
   if (at >= 0 && at <= last) return at
   throw new SkeinError('out_of_range', `${name} is ${at} in a list of ${length}`, { [name]: at, length })
@@ -488,10 +497,13 @@ function gap(items: readonly Item[], at: number): readonly [ItemPosition | undef
   }
 }
 
-/** How many orphaned positions one operation removes besides its own work. A guess that keeps deltas small. */
+/** Maximum orphaned positions that one operation also removes. Untuned; keeps deltas small. */
 const maxOrphansRemoved = 16
 
-/** An orphan never gets its value back: everybody who sees the move has also seen the item's creation. */
+/**
+ * Removes orphaned positions. An orphan never regains its value, because any replica that has seen the move has also
+ * seen the item's creation.
+ */
 function removeOrphans({ orphans }: SortedItems, change: Change): void {
   let left = maxOrphansRemoved
   for (const { tail } of orphans) {
@@ -512,7 +524,7 @@ export const list: CrdtType<readonly Value[]> = {
       run(cells, change, args) {
         const sorted = SortedItems.of(cells)
         const { items } = sorted
-        const at = place(args, 'at', items.length, items.length)
+        const at = indexArgument(args, 'at', items.length, items.length)
         const inserted = valueArguments(args, 'values')
         if (inserted.length === 0) return
         const { origin, seq } = change
@@ -536,7 +548,7 @@ export const list: CrdtType<readonly Value[]> = {
       run(cells, change, args) {
         const sorted = SortedItems.of(cells)
         const { items } = sorted
-        const at = place(args, 'at', items.length, items.length)
+        const at = indexArgument(args, 'at', items.length, items.length)
         const count = integerArgument(args, 'count', { min: 0 })
         if (at + count > items.length) {
           throw new SkeinError('out_of_range', `${count} items from ${at} on are not in a list of ${items.length}`, {
@@ -559,8 +571,8 @@ export const list: CrdtType<readonly Value[]> = {
       run(cells, change, args) {
         const sorted = SortedItems.of(cells)
         const { items } = sorted
-        const from = place(args, 'from', items.length, items.length - 1)
-        const to = place(args, 'to', items.length, items.length - 1)
+        const from = indexArgument(args, 'from', items.length, items.length - 1)
+        const to = indexArgument(args, 'to', items.length, items.length - 1)
         if (from === to) return
         const { origin, seq } = change
         const { id, tail } = items[from] as Item

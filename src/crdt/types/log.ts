@@ -1,19 +1,19 @@
 /**
- * The log: a cell per item, named by (time, index): the hybrid time of the delta that appended it, and its index in
- * that delta. So the log is in the order of events, as far as the clocks could tell. An item that was written while a
- * clock was ahead has a time in the future. An append that sees it uses the next later time, so that the new item is
- * the newest. Items are never changed. An append with `keep` drops all but the newest n in the same delta.
+ * The log: one cell per item, addressed by (time, index), the hybrid time of the appending delta and the item's index
+ * within it. Items are therefore in event order, to the accuracy of the clocks. An item written while a clock was ahead
+ * has a future time; an append that sees it uses the next later time, so that the new item is still the newest. Items
+ * are immutable. An append with `keep` removes all but the newest n in the same delta.
  *
- * Two writers may use the same (time, index). Then the cell has two siblings, and the log two items. So an append
- * never supersedes siblings that it finds. Items with the same time are grouped by delta, in the order of their dots.
+ * Two writers may use the same (time, index), which gives the cell two siblings and the log two items. An append
+ * therefore never supersedes existing siblings. Items with equal times are grouped by delta, in dot order.
  */
 import { limits } from '../../base/limits.ts'
-import { isWhole, type Value } from '../../base/value.ts'
+import { isNonNegativeInteger, type Value } from '../../base/value.ts'
 import { compareSiblings, noSiblings, pathOf, type Path, type Sibling, type Siblings } from '../merge-cell.ts'
 import { maxTime } from '../clock.ts'
 import type { Dot } from '../dot.ts'
 import { written, type Cells, type Change, type CrdtType, type Written } from '../type.ts'
-import { has, integerArgument, valueArguments } from './arguments.ts'
+import { hasArgument, integerArgument, valueArguments } from './arguments.ts'
 import { valueOf, valueOfPath } from './reading.ts'
 
 interface Item {
@@ -28,28 +28,31 @@ function compareItems(a: Item, b: Item): number {
 }
 
 function itemsAt(path: Path, siblings: Siblings): readonly Item[] {
-  const place = valueOfPath(path)
-  if (!Array.isArray(place) || place.length !== 2) return []
-  const [time, index] = place as readonly unknown[]
-  if (!isWhole(time) || !isWhole(index)) return []
+  const address = valueOfPath(path)
+  if (!Array.isArray(address) || address.length !== 2) return []
+  const [time, index] = address as readonly unknown[]
+  if (!isNonNegativeInteger(time) || !isNonNegativeInteger(index)) return []
   return siblings.map((sibling) => ({ path, time, index, sibling }))
 }
 
-/** The items from oldest to newest. Path order is almost this order, but small times sort after large ones. */
+/**
+ * Returns the items from oldest to newest. Path order is almost the same, except that small times sort after large
+ * ones.
+ */
 function itemsOf(cells: Cells): Item[] {
   return [...cells.all()].flatMap((cell) => itemsAt(...cell)).sort(compareItems)
 }
 
-/** The first path with a small time, which sorts out of order. */
+/** Lower bound of the paths with a small time, which sort out of order. */
 const smallTimes = '\x92\xcc'
 
 /**
- * The oldest items beyond `keep`, without reading a long log. Undefined if that does not work. It counts cells: if
- * two writers share a cell, an extra item stays until it is among the oldest.
+ * Returns the oldest items in excess of `keep` without reading the whole log, or undefined if this fast path does not
+ * apply. It counts cells, so if two writers share a cell, an extra item remains until it is among the oldest.
  */
 function oldestBeyond(cells: Cells, keep: number): readonly Item[] | undefined {
   const { count } = cells
-  if (count === undefined || count - keep > manyRemovals) return undefined
+  if (count === undefined || count - keep > clearThreshold) return undefined
   for (const _ of cells.all(smallTimes)) return undefined
   const old: Item[] = []
   for (const [path, siblings] of cells.all()) {
@@ -61,14 +64,15 @@ function oldestBeyond(cells: Cells, keep: number): readonly Item[] | undefined {
   return old
 }
 
-/** The newest items in order. Only reads the end of a long log. */
+/** Returns the newest `count` items in order, reading only the tail of a long log. */
 function newestOf(cells: Cells, count: number): readonly Item[] {
   let last = cells.last?.(count)
   for (const _ of cells.all(smallTimes)) last = undefined
   const items = last?.flatMap((cell) => itemsAt(...cell)) ?? []
   const [first] = items
   if (first === undefined) return itemsOf(cells).slice(-count)
-  // Items of another delta with the same time are before or after all items of this delta.
+  // Another delta's items with the same time sort before or after all items of this delta, so read everything at that
+  // time.
   for (const [path, siblings] of cells.all(pathOf([first.time, 0]))) {
     if (path === first.path) break
     items.push(...itemsAt(path, siblings))
@@ -76,7 +80,7 @@ function newestOf(cells: Cells, count: number): readonly Item[] {
   return items.sort(compareItems).slice(-count)
 }
 
-/** Every item with its agent and time, from oldest to newest. */
+/** Returns every item with its agent and time, from oldest to newest. */
 export function items(cells: Cells): readonly Written<Value>[] {
   return valuesOf(itemsOf(cells))
 }
@@ -88,41 +92,41 @@ function valuesOf(all: readonly Item[]): readonly Written<Value>[] {
   })
 }
 
-/** Above this many removals, a clear that lists the kept items may be shorter. */
-const manyRemovals = 32
-/** The most dots that a clear can list: each takes some eight bytes. */
+/** Above this many removals, a clear that lists the surviving items may encode smaller. */
+const clearThreshold = 32
+/** Maximum dots that a clear can list, at about eight bytes each. */
 const maxListedDots = limits.deltaBytes / 10
 
-/** At most `most` items are removed one by one. The next append removes the rest. */
-function drop(change: Change, old: readonly Item[], kept: readonly Item[], most: number): void {
+/** Removes the `old` items, at most `maxRemovals` of them individually. The next append removes the rest. */
+function removeItems(change: Change, old: readonly Item[], survivors: readonly Item[], maxRemovals: number): void {
   const own = (dot: Dot): boolean => dot.origin === change.origin && dot.seq === change.seq
-  const isShorter = old.length > manyRemovals && old.length > Math.min(kept.length, most)
+  const isShorter = old.length > clearThreshold && old.length > Math.min(survivors.length, maxRemovals)
   let single = old
-  if (isShorter && kept.length <= maxListedDots) {
+  if (isShorter && survivors.length <= maxListedDots) {
     const keep = new Map<string, Dot>()
-    for (const { sibling } of kept) {
-      if (!own(sibling)) keep.set(nameOf(sibling), { origin: sibling.origin, seq: sibling.seq })
+    for (const { sibling } of survivors) {
+      if (!own(sibling)) keep.set(dotKey(sibling), { origin: sibling.origin, seq: sibling.seq })
     }
     change.clear([...keep.values()])
-    // The clear leaves old items whose delta also has an item to keep, and items of this delta. Remove these old items one by one.
-    single = old.filter(({ sibling }) => own(sibling) || keep.has(nameOf(sibling)))
+    // The clear spares this delta's items, and old items that share a delta with a survivor. Remove those individually.
+    single = old.filter(({ sibling }) => own(sibling) || keep.has(dotKey(sibling)))
   }
-  for (const { path, sibling } of single.slice(0, most)) change.remove(path, [sibling])
+  for (const { path, sibling } of single.slice(0, maxRemovals)) change.remove(path, [sibling])
 }
 
-function nameOf(dot: Dot): string {
+function dotKey(dot: Dot): string {
   return dot.origin + dot.seq
 }
 
-function dropBeyond(cells: Cells, change: Change, keep: number, most: number): void {
+function dropBeyond(cells: Cells, change: Change, keep: number, maxRemovals: number): void {
   const old = oldestBeyond(cells, keep)
-  if (old !== undefined) return drop(change, old, [], most)
+  if (old !== undefined) return removeItems(change, old, [], maxRemovals)
   const all = itemsOf(cells)
-  const many = all.length - keep
-  if (many > 0) drop(change, all.slice(0, many), all.slice(many), most)
+  const excess = all.length - keep
+  if (excess > 0) removeItems(change, all.slice(0, excess), all.slice(excess), maxRemovals)
 }
 
-/** The time for items that are appended now: later than that of every existing item. */
+/** Returns the time for newly appended items, which is later than that of every existing item. */
 function timeOf(cells: Cells, { time }: Change): number {
   let latest = time
   for (const cell of laterThan(cells, time)) for (const item of itemsAt(...cell)) latest = Math.max(latest, item.time)
@@ -130,8 +134,8 @@ function timeOf(cells: Cells, { time }: Change): number {
 }
 
 /**
- * The cells with a later time. Usually there are none. After a clock was ahead there may be many, and then the end of
- * the log is enough.
+ * Returns cells with a later time. Normally there are none. After a clock was ahead there may be many, but only the
+ * last is needed.
  */
 function laterThan(cells: Cells, time: number): Iterable<readonly [Path, Siblings]> {
   const from = pathOf([Math.min(time + 1, maxTime), 0])
@@ -151,12 +155,12 @@ export const log: CrdtType<readonly Value[]> = {
       spread: true,
       run(cells, change, args) {
         const appended = valueArguments(args, 'values')
-        const keep = has(args, 'keep') ? integerArgument(args, 'keep', { min: 1 }) : Number.MAX_SAFE_INTEGER
+        const keep = hasArgument(args, 'keep') ? integerArgument(args, 'keep', { min: 1 }) : Number.MAX_SAFE_INTEGER
         const spare = keep - appended.length
-        if (has(args, 'keep') && appended.length > 0) {
-          // Leave part of a delta's write limit to other operations in it.
-          const most = Math.floor(Math.max(limits.deltaWrites - appended.length, 0) / 2)
-          dropBeyond(cells, change, Math.max(spare, 0), most)
+        if (hasArgument(args, 'keep') && appended.length > 0) {
+          // Leave part of the delta's write limit for its other operations.
+          const maxRemovals = Math.floor(Math.max(limits.deltaWrites - appended.length, 0) / 2)
+          dropBeyond(cells, change, Math.max(spare, 0), maxRemovals)
         }
         const time = timeOf(cells, change)
         for (const value of spare < 0 ? appended.slice(-keep) : appended) {

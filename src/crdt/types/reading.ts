@@ -1,24 +1,24 @@
 /**
- * Shared helpers for reading cells. A faulty peer can put any canonical value into a cell, so no type trusts what it
- * finds. Unreadable content is skipped, on all replicas alike.
+ * Shared helpers for reading cells. A faulty peer can put any canonical value into a cell, so no type trusts cell
+ * contents. All replicas skip unreadable content identically.
  */
-import { Writer, valueIn } from '../../base/msgpack.ts'
+import { Writer, tryDecodeValue } from '../../base/msgpack.ts'
 import type { Value } from '../../base/value.ts'
 import { compareSiblings, pathValue, type Path, type Sibling, type Siblings } from '../merge-cell.ts'
 import { written, type Written } from '../type.ts'
 
-/** Undefined if the bytes are not a canonical value. */
+/** Decodes a sibling's value, or returns undefined if the bytes are not canonical. */
 export function valueOf({ value }: Pick<Sibling, 'value'>): Value | undefined {
-  return valueIn(value)
+  return tryDecodeValue(value)
 }
 
 const memoWriter = new Writer(4096)
 
 /**
- * Copies a value that a memo keeps. Values are views of large pages that are replaced at each write, and a view would
- * keep the whole page in memory.
+ * Copies a value for storage in a memo. Values are views into large pages that every write replaces, and a view would
+ * pin the whole page in memory.
  */
-export function keptBytes(value: Uint8Array): Uint8Array {
+export function copyForMemo(value: Uint8Array): Uint8Array {
   memoWriter.begin()
   memoWriter.reserve(value.length)
   memoWriter.raw(value)
@@ -26,8 +26,8 @@ export function keptBytes(value: Uint8Array): Uint8Array {
 }
 
 /**
- * Freezes a value that a memo keeps and shares with all readers. Returns whether it contains bytes. They cannot be
- * frozen, so every reader must get a copy.
+ * Deep-freezes a value that a memo shares with all readers. Returns whether it contains bytes, which cannot be frozen
+ * and must be copied for each reader.
  */
 export function freeze(value: unknown): boolean {
   if (typeof value !== 'object' || value === null) return false
@@ -57,15 +57,15 @@ export function valueOfPath(path: Path): Value | undefined {
 
 /** The readable siblings, from oldest to newest. */
 export function readableSiblings(siblings: Siblings): Written<Value>[] {
-  const found: Written<Value>[] = []
+  const readable: Written<Value>[] = []
   for (const sibling of siblings) {
     const value = valueOf(sibling)
-    if (value !== undefined) found.push(written(sibling, value))
+    if (value !== undefined) readable.push(written(sibling, value))
   }
-  return found
+  return readable
 }
 
-/** A sibling that lost, and what readers see of it. */
+/** A losing sibling, and the value that readers see for it. */
 export interface Loser {
   readonly sibling: Sibling
   readonly shown: unknown

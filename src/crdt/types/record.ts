@@ -1,16 +1,16 @@
 /**
- * The record: a JSON object that merges field by field. There is a cell per field path, named by the array of field
- * names. Its value is a scalar, an array (arrays are atomic), or {} for an object without fields of its own. A nested
- * object is written as its fields, so writers of different fields do not conflict.
+ * The record: a JSON object that merges field by field. Each field path has one cell, addressed by its array of field
+ * names. The value is a scalar, an array (arrays are atomic), or {} for an object without fields. A nested object is
+ * written as its fields, so writers of different fields do not conflict.
  *
- * - Only the named fields are written, as in a JSON merge patch (RFC 7396), but null is an ordinary value. `{}` declares an
- *   object: it replaces a scalar, and leaves the fields of an existing object unchanged.
- * - A scalar supersedes everything below its path, and fields supersede every scalar above them, as far as the writer sees
- *   them. If both are live, they were written concurrently. Then the newer side by (time, dot) is shown completely, and the
- *   other is `concurrent`.
- * - Of two concurrent scalars at one path the newer is shown, and the other is `concurrent`.
+ * - Only the named fields are written, as in a JSON merge patch (RFC 7396), except that null is an ordinary value. `{}`
+ *   declares an object: it replaces a scalar and leaves the fields of an existing object unchanged.
+ * - A scalar supersedes everything that the writer sees below its path, and a field supersedes every scalar that the
+ *   writer sees above it. If both are live, they were written concurrently: the newer side by (time, dot) wins
+ *   entirely, and the other is reported in `concurrent`.
+ * - Of two concurrent scalars at one path, the newer wins and the other is reported in `concurrent`.
  *
- * It keeps no order of fields and does not merge inside arrays. Use a list or a set for ordered or growing data.
+ * Field order is not preserved, and arrays are not merged. Use a list or a set for ordered or growing data.
  */
 import { binaryString } from '../../base/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
@@ -19,11 +19,11 @@ import { encodeValue } from '../../base/msgpack.ts'
 import type { Value, Fields } from '../../base/value.ts'
 import { compareSiblings, newest, type Path, type Sibling, type Siblings } from '../merge-cell.ts'
 import { holdsOnly, lastsUntil } from '../change.ts'
-import type { Cells, Change, CrdtType, Remembered } from '../type.ts'
+import type { Cells, Change, CrdtType, MemoValue } from '../type.ts'
 import { fieldsArgument, invalidArgument, isFields, listArgument } from './arguments.ts'
 import { mostRecentFirst, valueOf, valueOfPath, type Loser } from './reading.ts'
 
-/** How `concurrent` shows a field that lost. */
+/** A losing field, as reported in `concurrent`. */
 interface LostField {
   readonly path: readonly string[]
   readonly value: Value
@@ -56,7 +56,7 @@ class Cache<Item> {
   }
 }
 
-/** The canonical bytes of a field name, after checking it. */
+/** Maps a field name to its canonical bytes, validating it first. */
 const encodedNames: Cache<string> = new Cache((name: string): string => {
   if (name === '__proto__') throw new SkeinError('reserved_name', 'a field cannot be called __proto__')
   return binaryString(encodeValue(name))
@@ -65,10 +65,10 @@ const encodedNames: Cache<string> = new Cache((name: string): string => {
 const topPaths: Cache<Path> = new Cache((name: string): Path => `\x91${encodedNames.get(name)}`)
 
 const head = { one: 0x91, most: 0x9f, long: 0xdc } as const
-/** All paths with more than one name sort after this path, and no others. */
+/** Exactly the paths with more than one name sort after this path. */
 const nestedPaths = '\x92'
 
-/** Bytes before the first name. 0 if the path is not a list of names. */
+/** Returns the number of bytes before the first name, or 0 if the path is not an array of names. */
 function headLength(path: Path): number {
   const first = path.charCodeAt(0)
   if (first >= head.one && first <= head.most) return 1
@@ -80,7 +80,7 @@ function pathOfNames(depth: number, body: string): Path {
   return header + body
 }
 
-/** The names in a path. Empty if it is not a path of names, or cannot be shown. */
+/** Maps a path to its field names. Empty if the path is not a valid array of names. */
 const namesOf: Cache<readonly string[]> = new Cache((path: Path): readonly string[] => {
   const names = headLength(path) === 0 ? undefined : valueOfPath(path)
   if (!Array.isArray(names) || names.length > limits.valueDepth) return []
@@ -100,8 +100,8 @@ function hasAny(cells: Iterable<unknown>): boolean {
 }
 
 /**
- * Paths that start with all names of this one. For each path length they are adjacent. Names are self-delimiting, so
- * comparing bytes is enough.
+ * Yields the paths nested below `path`. Those of equal depth are contiguous, and names are self-delimiting, so a byte
+ * prefix comparison suffices.
  */
 function* pathsBelow(cells: Cells, path: Path): Generator<Path, void, void> {
   const body = path.slice(headLength(path))
@@ -120,8 +120,8 @@ function* pathsBelow(cells: Cells, path: Path): Generator<Path, void, void> {
   }
 }
 
-/** One operation. */
-class Edit {
+/** Stages the cell writes of one operation. */
+class RecordEdit {
   readonly #cells: Cells
   readonly #change: Change
   /** Whether there are paths with more than one name. Only then can there be cells below a field. */
@@ -134,10 +134,10 @@ class Edit {
     this.#change = change
   }
 
-  replace(given: Readonly<Record<string, unknown>>): void {
+  replace(fields: Readonly<Record<string, unknown>>): void {
     this.#isReplacing = true
-    for (const [path] of this.#cells.all()) if (!isNamed(given, namesOf.get(path))) this.#change.remove(path)
-    this.setFields(given, 0, '')
+    for (const [path] of this.#cells.all()) if (!hasLeafAt(fields, namesOf.get(path))) this.#change.remove(path)
+    this.setFields(fields, 0, '')
   }
 
   #below(path: Path): readonly Path[] {
@@ -146,9 +146,9 @@ class Edit {
   }
 
   /** `body` holds the encoded names so far, and `depth` is their number. */
-  setFields(given: Readonly<Record<string, unknown>>, depth: number, body: string): void {
-    for (const name of Object.keys(given)) {
-      const value = given[name]
+  setFields(fields: Readonly<Record<string, unknown>>, depth: number, body: string): void {
+    for (const name of Object.keys(fields)) {
+      const value = fields[name]
       if (value === undefined) continue
       if (depth === 0) this.#set(topPaths.get(name), value, 1)
       else this.#set(pathOfNames(depth + 1, body + encodedNames.get(name)), value, depth + 1)
@@ -179,9 +179,9 @@ class Edit {
   #setEmpty(path: Path): void {
     const { expires } = this.#change
     // A value that expires before this write does not prove that the object exists.
-    const lasts = (at: Path): boolean => this.#cells.get(at).some((one) => lastsUntil(expires, one))
-    const isKept = lasts(path) || (!this.#isReplacing && this.#below(path).some(lasts))
-    const isObject = isKept && this.#cells.get(path).every(isMarker)
+    const lasts = (at: Path): boolean => this.#cells.get(at).some((sibling) => lastsUntil(expires, sibling))
+    const survives = lasts(path) || (!this.#isReplacing && this.#below(path).some(lasts))
+    const isObject = survives && this.#cells.get(path).every(isMarker)
     if (!isObject) this.#change.putBytes(path, emptyObject)
   }
 
@@ -198,22 +198,24 @@ class Edit {
   }
 }
 
-/** Whether the fields name a value at this place, and not an object with fields of its own. */
-function isNamed(given: unknown, names: readonly string[]): boolean {
-  let value = given
+/**
+ * Reports whether `fields` has a leaf value at this path, as opposed to nothing or an object with fields of its own.
+ */
+function hasLeafAt(fields: unknown, names: readonly string[]): boolean {
+  let value = fields
   for (const name of names) value = isFields(value) && Object.hasOwn(value, name) ? value[name] : undefined
   return value !== undefined && !(isFields(value) && Object.values(value).some((field) => field !== undefined))
 }
 
-function pathToUnset(given: unknown, at: number): Path {
-  const names: readonly unknown[] = Array.isArray(given) ? given : [given]
+function pathToUnset(input: unknown, at: number): Path {
+  const names: readonly unknown[] = Array.isArray(input) ? input : [input]
   for (const name of names) {
     if (typeof name !== 'string' || !name.isWellFormed()) {
-      throw invalidArgument(`paths[${at}]`, 'a field name or an array of field names', given)
+      throw invalidArgument(`paths[${at}]`, 'a field name or an array of field names', input)
     }
   }
   if (names.length === 0 || names.length > limits.valueDepth) {
-    throw invalidArgument(`paths[${at}]`, `1 to ${limits.valueDepth} field names`, given)
+    throw invalidArgument(`paths[${at}]`, `1 to ${limits.valueDepth} field names`, input)
   }
   return binaryString(encodeValue(names))
 }
@@ -256,20 +258,22 @@ function newestBelow(node: Node): Sibling | undefined {
   return newest(candidates)
 }
 
-function lose(node: Node, siblings: Siblings, losers: Loser[]): void {
+function addLosers(node: Node, siblings: Siblings, losers: Loser[]): void {
   for (const sibling of siblings) {
     losers.push({ sibling, shown: { path: node.names, value: valueOf(sibling) as Value } satisfies LostField })
   }
 }
 
-function loseBelow(node: Node, losers: Loser[]): void {
+function addLosersBelow(node: Node, losers: Loser[]): void {
   for (const child of node.children.values()) {
-    lose(child, child.siblings, losers)
-    loseBelow(child, losers)
+    addLosers(child, child.siblings, losers)
+    addLosersBelow(child, losers)
   }
 }
 
-/** The value that a field shows. Undefined if nothing in it is readable. Values that are not shown go to `losers`. */
+/**
+ * Returns a field's visible value, or undefined if nothing in it is readable. Hidden values are appended to `losers`.
+ */
 function resolve(node: Node, losers: Loser[]): Value | undefined {
   const scalars = node.siblings.filter((sibling) => !isMarker(sibling))
   const markers = node.siblings.filter(isMarker)
@@ -277,41 +281,41 @@ function resolve(node: Node, losers: Loser[]): Value | undefined {
   const below = newestBelow(node)
   const object = newest(below === undefined ? markers : [...markers, below])
   if (scalar !== undefined && (object === undefined || compareSiblings(scalar, object) > 0)) {
-    lose(
+    addLosers(
       node,
       node.siblings.filter((sibling) => sibling !== scalar),
       losers,
     )
-    loseBelow(node, losers)
+    addLosersBelow(node, losers)
     return valueOf(scalar)
   }
-  lose(node, scalars, losers)
+  addLosers(node, scalars, losers)
   return object === undefined ? undefined : resolveFields(node, losers)
 }
 
 function resolveFields(node: Node, losers: Loser[]): Fields {
-  const shown: Record<string, Value> = {}
+  const fields: Record<string, Value> = {}
   for (const [name, child] of node.children) {
     const value = resolve(child, losers)
-    if (value !== undefined) shown[name] = value
+    if (value !== undefined) fields[name] = value
   }
-  return shown
+  return fields
 }
 
-/** Reads a flat record without conflicts, the usual case. Undefined for any other. */
+/** Fast path for the common case, a flat record without conflicts. Returns undefined for any other. */
 function readFlat(cells: Cells): Fields | undefined {
-  const shown: Record<string, Value> = {}
+  const fields: Record<string, Value> = {}
   for (const [path, siblings] of cells.all()) {
     if (siblings.length !== 1 || path.charCodeAt(0) !== head.one) return undefined
     const [name] = namesOf.get(path)
     const value = valueOf(siblings[0] as Sibling)
-    if (name !== undefined && value !== undefined) shown[name] = value
+    if (name !== undefined && value !== undefined) fields[name] = value
   }
-  return shown
+  return fields
 }
 
-/** Remembers a version at which no value in the record hid another. */
-class Uncontested implements Remembered {
+/** Caches a version at which no value in the record hid another. */
+class Uncontested implements MemoValue {
   readonly weight = 64
   readonly version: number
 
@@ -321,8 +325,8 @@ class Uncontested implements Remembered {
 }
 
 /**
- * Whether it is certain that this path hides no other value and is not hidden itself: only objects above it, and
- * nothing below a value.
+ * Reports whether this path certainly neither hides a value nor is hidden: it has only objects above it and, unless it
+ * is an object, nothing below it.
  */
 function isUncontested(cells: Cells, path: Path): boolean {
   const [only, ...others] = cells.get(path)
@@ -348,21 +352,21 @@ export const record: CrdtType<Fields> = {
     set: {
       parameters: ['fields'],
       run(cells, change, args) {
-        new Edit(cells, change).setFields(fieldsArgument(args, 'fields'), 0, '')
+        new RecordEdit(cells, change).setFields(fieldsArgument(args, 'fields'), 0, '')
       },
     },
-    /** Afterwards the record has these fields only, and those that are written concurrently. */
+    /** Leaves the record with only these fields, plus any written concurrently. */
     replace: {
       parameters: ['fields'],
       run(cells, change, args) {
-        new Edit(cells, change).replace(fieldsArgument(args, 'fields'))
+        new RecordEdit(cells, change).replace(fieldsArgument(args, 'fields'))
       },
     },
     unset: {
       parameters: ['paths'],
       spread: true,
       run(cells, change, args) {
-        const edit = new Edit(cells, change)
+        const edit = new RecordEdit(cells, change)
         for (const path of listArgument(args, 'paths').map(pathToUnset)) edit.unset(path)
       },
     },
@@ -375,8 +379,8 @@ export const record: CrdtType<Fields> = {
   },
   isContested(cells) {
     const { memo, version } = cells
-    const known = memo.value instanceof Uncontested ? memo.value : undefined
-    const changed = known && cells.changedSince?.(known.version)
+    const cached = memo.value instanceof Uncontested ? memo.value : undefined
+    const changed = cached && cells.changedSince?.(cached.version)
     const isSure = changed?.every((path) => isUncontested(cells, path)) === true
     const isContested = !isSure && record.read(cells).concurrent.length > 0
     memo.value = isContested || version === undefined ? undefined : new Uncontested(version)

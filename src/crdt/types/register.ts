@@ -29,8 +29,8 @@ export const register: CrdtType<Value | undefined> = {
     },
   },
   read(cells) {
-    const found = readableSiblings(cells.get(rootPath))
-    const newest = found.pop()
-    return { value: newest?.value, concurrent: found.reverse() }
+    const readable = readableSiblings(cells.get(rootPath))
+    const newest = readable.pop()
+    return { value: newest?.value, concurrent: readable.reverse() }
   },
 }

@@ -1,14 +1,14 @@
 /**
- * The set: a cell per element, named by the element's canonical bytes. Adding wins over a concurrent removal, unless
- * that was made with `wins: 'remove'`. See existence.ts for the mechanism.
+ * The set: one cell per element, addressed by the element's canonical bytes. An add wins over a concurrent remove,
+ * unless the remove specifies `wins: 'remove'`. See existence.ts for the mechanism.
  *
- * Elements are compared as values: {a: 1, b: 2} equals {b: 2, a: 1}. Nothing merges inside an element.
+ * Elements are compared by value: {a: 1, b: 2} equals {b: 2, a: 1}. Nothing is merged inside an element.
  */
 import { binaryString } from '../../base/bytes.ts'
 import type { Value } from '../../base/value.ts'
 import type { CrdtType } from '../type.ts'
 import { choiceArgument, valueArguments } from './arguments.ts'
-import { add, decisive, drop, exists, forbid } from './existence.ts'
+import { add, findNegative, drop, exists, forbid } from './existence.ts'
 import { valueOfPath } from './reading.ts'
 
 export const set: CrdtType<readonly Value[]> = {
@@ -30,12 +30,12 @@ export const set: CrdtType<readonly Value[]> = {
       parameters: ['values'],
       spread: true,
       run(cells, change, args) {
-        const take = choiceArgument(args, 'wins', ['add', 'remove'], 'add') === 'add' ? drop : forbid
-        for (const element of valueArguments(args, 'values')) take(cells, change, binaryString(element))
+        const remove = choiceArgument(args, 'wins', ['add', 'remove'], 'add') === 'add' ? drop : forbid
+        for (const element of valueArguments(args, 'values')) remove(cells, change, binaryString(element))
       },
     },
   },
-  foremost: decisive,
+  foremost: findNegative,
   read(cells) {
     const elements: Value[] = []
     for (const [path, siblings] of cells.all()) {

@@ -1,4 +1,4 @@
-/** SHA-256, which names Automerge's changes and chains the lines of the audit log. */
+/** Computes SHA-256, which identifies Automerge changes and chains the lines of the audit log. */
 import { createHash } from 'node:crypto'
 
 export function sha256(bytes: Uint8Array): Uint8Array {

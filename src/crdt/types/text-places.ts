@@ -1,28 +1,28 @@
 /**
- * All texts in a Yjs document, whatever holds them. Editors give their root a name of their own (`codemirror`), and those for formatted text
- * keep an XML fragment with a text in each paragraph.
+ * Enumerates all texts in a Yjs document, wherever they are nested. Editors choose their own root name (`codemirror`),
+ * and rich-text editors use an XML fragment with one text per paragraph.
  */
 import type * as Y from 'yjs'
 import { yjs } from './document-libraries.ts'
 
-type Holder = Pick<Y.AbstractType<unknown>, '_start'>
+type Container = Pick<Y.AbstractType<unknown>, '_start'>
 
-interface TextPlace {
+interface TextLocation {
   readonly root: string
   readonly holder: Y.Text
   /** With a placeholder for each embed, which takes one position. */
   readonly text: string
 }
 
-/** In the order of the document. */
-export function textPlaces(doc: Y.Doc): readonly TextPlace[] {
-  return [...doc.share.keys()].sort().flatMap((root) => placesIn(doc, root, doc.share.get(root) as Holder))
+/** Lists the texts in document order. */
+export function listTexts(doc: Y.Doc): readonly TextLocation[] {
+  return [...doc.share.keys()].sort().flatMap((root) => collectTexts(doc, root, doc.share.get(root) as Container))
 }
 
-function placesIn(doc: Y.Doc, root: string, holder: Holder): readonly TextPlace[] {
+function collectTexts(doc: Y.Doc, root: string, holder: Container): readonly TextLocation[] {
   const { ContentEmbed, ContentString, ContentType, Text } = yjs()
   let text = ''
-  const inner: TextPlace[] = []
+  const inner: TextLocation[] = []
   let isText = false
   for (let item = holder._start; item !== null; item = item.right) {
     const { content, deleted } = item
@@ -33,19 +33,19 @@ function placesIn(doc: Y.Doc, root: string, holder: Holder): readonly TextPlace[
     } else if (content instanceof ContentEmbed) text += '\ufffc'
     else if (content instanceof ContentType) {
       text += '\ufffc'
-      inner.push(...placesIn(doc, root, content.type as unknown as Holder))
+      inner.push(...collectTexts(doc, root, content.type as unknown as Container))
     }
   }
   if (!isText) return inner
-  // Updates do not tell the type of a root. One that has characters is a text.
+  // Updates do not carry the type of a root. A root that contains characters is a text.
   return [{ root, holder: holder instanceof Text ? holder : doc.getText(root), text }, ...inner]
 }
 
-/** The roots that have a text, except this one, as plain text with a line for each paragraph. */
+/** Returns the plain text of every root other than `except` that has any, one line per paragraph. */
 export function otherTexts(doc: Y.Doc, except: string): Readonly<Record<string, string>> | undefined {
   if (doc.share.size < 2) return undefined
   const lines = new Map<string, string[]>()
-  for (const { root, text } of textPlaces(doc)) {
+  for (const { root, text } of listTexts(doc)) {
     if (root !== except) lines.set(root, [...(lines.get(root) ?? []), text.replaceAll('\ufffc', '')])
   }
   return lines.size === 0 ? undefined : Object.fromEntries([...lines].map(([root, all]) => [root, all.join('\n')]))

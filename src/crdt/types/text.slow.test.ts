@@ -6,7 +6,7 @@ import { prng } from '../../base/prng.ts'
 import { encodeDelta, type Delta } from '../delta.ts'
 import type { Cells } from '../type.ts'
 import { Replica as DocumentReplica, unread } from '../../../test/support/crdt/types/documents.test-model.ts'
-import { rootName, stateAsUpdate, TextCopy, text, ydoc } from './text.ts'
+import { rootName, stateAsUpdate, MaterializedText, text, ydoc } from './text.ts'
 import { binOf } from './document-copy.ts'
 import { checkUpdate, type Update } from './yjs-check.ts'
 import { seeds } from '../../../test/support/random-runs.ts'
@@ -262,10 +262,10 @@ describe('Yjs clients', () => {
     a.do('update', { update: second })
     expect(a.do('update', { update: second })).toBeUndefined()
     expect(a.text).toBe('')
-    expect(unread(a.cells, TextCopy).map(({ reason }) => reason)).toEqual(['pending', 'pending'])
+    expect(unread(a.cells, MaterializedText).map(({ reason }) => reason)).toEqual(['pending', 'pending'])
     a.do('update', { update: first })
     expect(a.text).toBe('netwo')
-    expect(unread(a.cells, TextCopy)).toEqual([])
+    expect(unread(a.cells, MaterializedText)).toEqual([])
   })
 
   test('other content of Yjs is replicated: other roots, embeds, XML, subdocuments', () => {
@@ -368,7 +368,7 @@ test('long concurrent insertions at the same place are all kept', () => {
   b.hear(before)
   for (const { cells, text: all } of [a, b]) {
     expect(all).toHaveLength(5003)
-    expect(unread(cells, TextCopy)).toEqual([])
+    expect(unread(cells, MaterializedText)).toEqual([])
   }
   expect(b.text).toBe(a.text)
 })
@@ -391,7 +391,7 @@ test('an editor that returns with many insertions at the start is not refused, r
     for (const doc of editors.toSorted((x, y) => y.clientID - x.clientID))
       Y.applyUpdate(plain, Y.encodeStateAsUpdate(doc))
     expect(a.text).toBe(plain.getText(rootName).toJSON())
-    expect(unread(a.cells, TextCopy)).toEqual([])
+    expect(unread(a.cells, MaterializedText)).toEqual([])
   }
 })
 
@@ -473,7 +473,7 @@ describe('folding', () => {
     expect(fold?.clears[0]?.keep).toHaveLength(3)
     expect(fold?.clears[0]?.keep).toEqual(expect.arrayContaining(dots))
     b.hear(a.log)
-    expect(unread(b.cells, TextCopy).map(({ reason }) => reason)).toEqual(
+    expect(unread(b.cells, MaterializedText).map(({ reason }) => reason)).toEqual(
       expect.arrayContaining(['malformed', 'malformed', 'pending']),
     )
     b.do('update', { update: x.updates[0] })
@@ -528,7 +528,7 @@ describe('deletion', () => {
     a.hear(b.log)
     // The late write of b depends on the deleted text, so it cannot be shown. It is not mixed into the new text.
     expect([a.text, b.text]).toEqual(['new', 'new'])
-    expect(unread(a.cells, TextCopy).map(({ reason }) => reason)).toEqual(['pending'])
+    expect(unread(a.cells, MaterializedText).map(({ reason }) => reason)).toEqual(['pending'])
   })
 
   test('a replica keeps its client id when its copy is lost, and a new incarnation gets a new one', () => {
@@ -598,7 +598,7 @@ describe('hostile bytes', () => {
     a.hear(b.log)
     b.hear(a.log)
     expect([a.text, b.text]).toEqual([x.text.toString(), x.text.toString()].map((text) => text.toWellFormed()))
-    expect([...unread(a.cells, TextCopy), ...unread(b.cells, TextCopy)]).toEqual([])
+    expect([...unread(a.cells, MaterializedText), ...unread(b.cells, MaterializedText)]).toEqual([])
     for (const update of x.updates) expect(a.do('update', { update })).toBeUndefined()
     // In Yjs, formatting without effect also cuts the character, but only in the document of that editor.
     const [c, d] = [new Replica(3), new Replica(4)]
@@ -629,7 +629,7 @@ describe('hostile bytes', () => {
     a.hear(b.log)
     c.hear(b.log)
     expect([a.text, b.text, c.text]).toEqual(['> right', '> right', '> right'])
-    expect(unread(c.cells, TextCopy)).toEqual([{ dot: { origin: b.origin, seq: 1 }, reason: 'clash' }])
+    expect(unread(c.cells, MaterializedText)).toEqual([{ dot: { origin: b.origin, seq: 1 }, reason: 'clash' }])
     for (let i = 0; i < 100; i++) c.insert(0, 'c')
     expect(c.count).toBeLessThan(90)
     a.hear(c.log)

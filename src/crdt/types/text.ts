@@ -1,15 +1,15 @@
 /**
- * The text: a Yjs document whose updates (format V1) are cells. Each edit is a cell with a path of its own, whether it was made here or by
- * a Yjs client elsewhere. document-copy.ts has the common part of both document types: how the Y.Doc in the memo follows the cells, and
- * how writers fold them.
+ * The text: a Yjs document whose updates (format V1) are stored as cells. Each edit is a cell with a unique path,
+ * whether it was made here or by a remote Yjs client. document-copy.ts holds what both document types share: how the
+ * memoized Y.Doc tracks the cells, and how writers compact them.
  *
- *  - Bytes from outside, including cells of peers, only reach Yjs through yjs-check.ts and yjs-feed.ts. Writes with bytes that fail there
- *    are refused. In the cell of a peer they are left out.
- *  - Local edits have a Yjs client of their own. Its id is a hash of the origin, the key and the sequence at which it began. So no clock
- *    of a client is used twice, even after a crash, a deletion or a rollback.
+ *  - Untrusted bytes, including cells from peers, reach Yjs only through yjs-check.ts and yjs-feed.ts. A write whose
+ *    bytes fail there is rejected; in a peer's cell, such bytes are skipped.
+ *  - Local edits use a dedicated Yjs client, whose id is a hash of the origin, the key and the sequence number at which
+ *    it started. No client clock is therefore reused, even after a crash, a deletion or a rollback.
  *
- * The value is the plain text of one root. It leaves out formatting, embeds and other roots, which `ydoc` has. The texts
- * of other roots are in `roots`.
+ * The value is the plain text of one root. It omits formatting, embeds and other roots, all available through `ydoc`.
+ * The texts of other roots are in `roots`.
  */
 import type * as Y from 'yjs'
 import { assert } from '../../base/assert.ts'
@@ -22,44 +22,47 @@ import type { Cells, Change, CrdtType } from '../type.ts'
 import { integerArgument, invalidArgument, textArgument } from './arguments.ts'
 import {
   bytesArgument,
-  cellBytes,
-  Copy,
-  copyBehind,
+  maxCompactedCellBytes,
+  MaterializedDocument,
+  materializeDocument,
   documentInvalid,
   isTooLarge,
-  snapshotBytes,
-  withCopy,
+  maxDocumentSnapshotBytes,
+  withDocument,
 } from './document-copy.ts'
-import type { Taken } from './document-copy.ts'
+import type { LoadedCell } from './document-copy.ts'
 import { yjs } from './document-libraries.ts'
-import { otherTexts, textPlaces } from './text-places.ts'
+import { otherTexts, listTexts } from './text-places.ts'
 import { checkUpdate, type Update } from './yjs-check.ts'
 import {
   Feed,
   UpdateSource,
   coversUpdates,
-  cutUpdate,
-  halfOfPair,
+  splitUpdate,
+  surrogatePattern,
   memoryOf,
   splitsPair,
-  typeDepth,
+  maxTypeDepth,
 } from './yjs-feed.ts'
 import type { Flaw } from './yjs-feed.ts'
 
-/** The Y.Text of the value and of `insert` and `delete`: `doc.getText(rootName)`. */
+/** Name of the root Y.Text that the value, `insert` and `delete` use: `doc.getText(rootName)`. */
 export const rootName = 'text'
 
-/** UTF-16 units that are inserted as one update. Each takes up to three bytes, so the update fits into a cell. */
-const pieceUnits = 60_000
+/** Maximum UTF-16 code units inserted per update. Each takes up to three bytes, so the update fits in a cell. */
+const maxUnitsPerUpdate = 60_000
 /**
- * A byte of an update may take a quarter of the memory that a byte of an Automerge change may take. Measured: updates of editors take at
- * most 55 bytes for each, subdocuments 170.
+ * Per byte, an update is allowed a quarter of the memory that an Automerge change is. Measured: editors' updates take
+ * at most 55 bytes of memory per byte, subdocuments 170.
  */
 const growthDivisor = 4
-/** The first byte in the path of a fold. See sinceOf. */
+/** The first byte of a compacted cell's path. See `sinceOf`. */
 const arrayOfOne = '\x91'
-/** If Yjs throws over more cells than this, all updates stay out. No update is known that passes the check and makes it throw. */
-const failures = 8
+/**
+ * If Yjs throws on more cells than this, all updates are excluded. No update is known that passes validation and makes
+ * it throw.
+ */
+const maxFailures = 8
 
 function clientOf(origin: OriginId, key: string, since: number): number {
   const name = utf8(`${origin} ${since} ${key}`)
@@ -68,21 +71,22 @@ function clientOf(origin: OriginId, key: string, since: number): number {
 }
 
 /**
- * A path is [time, index]. For a fold it is in an array again, so that the fold comes before the remaining edits. If the cell proves that
- * all edits of a client for local edits are here, a third part names that client.
+ * Returns the local-edit client that a cell's path identifies, if any. A path is [time, index]; a compacted cell wraps
+ * that in another array so that it sorts before the remaining edits. If the cell proves that all edits of a local-edit
+ * client are present, a third element identifies the client.
  */
-function sinceOf({ path }: Taken<UpdateSource>): number | undefined {
+function sinceOf({ path }: LoadedCell<UpdateSource>): number | undefined {
   const value = pathValue(path)
   const parts: unknown = Array.isArray(value) && value.length === 1 ? value[0] : value
   const since: unknown = Array.isArray(parts) ? parts[2] : undefined
   return typeof since === 'number' ? since : undefined
 }
 
-export class TextCopy extends Copy<UpdateSource> {
+export class MaterializedText extends MaterializedDocument<UpdateSource> {
   doc!: Y.Doc
   #feed!: Feed
   #text: string | undefined
-  /** Whether any character has two units. Only then can an edit fall between them, so only then is the text searched for such characters. */
+  /** Whether the text may contain surrogate pairs. Only then are edit positions checked for splitting one. */
   hasPairs = false
 
   constructor() {
@@ -104,9 +108,12 @@ export class TextCopy extends Copy<UpdateSource> {
     return otherTexts(this.doc, rootName)
   }
 
-  /** Where a passage is, in any root. An empty passage is at the end: of the text that `value` shows, or else of the last text. */
+  /**
+   * Locates a passage that occurs exactly once across all roots. An empty passage means the end of the main text or, if
+   * that is empty, of the last text.
+   */
   find(passage: string): { readonly holder: Y.Text; readonly at: number } {
-    const places = textPlaces(this.doc)
+    const places = listTexts(this.doc)
     if (passage === '') {
       const { holder, text } = (this.text === '' ? places.at(-1) : undefined) ?? {
         holder: this.root,
@@ -114,15 +121,15 @@ export class TextCopy extends Copy<UpdateSource> {
       }
       return { holder, at: text.length }
     }
-    const found = places.flatMap(({ holder, text }) => {
+    const matches = places.flatMap(({ holder, text }) => {
       const at = text.indexOf(passage)
       return at === -1 ? [] : [{ holder, at, isAgain: text.includes(passage, at + 1) }]
     })
-    const [first, second] = found
+    const [first, second] = matches
     if (first !== undefined && second === undefined && !first.isAgain) return first
     const times = first === undefined ? 'does not occur' : 'occurs more than once'
-    const what = `the passage ${times}: read the document again, and quote more of it`
-    throw new SkeinError('invalid_argument', what, { argument: 'find' })
+    const message = `the passage ${times}: read the document again, and quote more of it`
+    throw new SkeinError('invalid_argument', message, { argument: 'find' })
   }
 
   /** The text with a placeholder for each embed, which takes one position. */
@@ -138,7 +145,7 @@ export class TextCopy extends Copy<UpdateSource> {
 
   protected override reset(): void {
     this.doc = new (yjs().Doc)()
-    // Updates do not tell the type of a root, so declare it.
+    // Updates do not carry the type of a root, so declare it.
     this.doc.getText(rootName)
     this.#feed = new Feed(this.doc)
     this.since = undefined
@@ -150,9 +157,9 @@ export class TextCopy extends Copy<UpdateSource> {
     return 'refused' in update ? undefined : this.#source(update)
   }
 
-  /** Every update passes here before it enters the copy. */
+  /** Wraps an update. Every update passes through here before it enters the document. */
   #source(update: Update): UpdateSource {
-    this.hasPairs ||= update.sections.some(({ structs }) => structs.some(({ text }) => halfOfPair.test(text)))
+    this.hasPairs ||= update.sections.some(({ structs }) => structs.some(({ text }) => surrogatePattern.test(text)))
     return new UpdateSource(update)
   }
 
@@ -160,15 +167,18 @@ export class TextCopy extends Copy<UpdateSource> {
     return this.#feed.pending(source)
   }
 
-  protected override covers(some: readonly Taken<UpdateSource>[], others: readonly Taken<UpdateSource>[]): boolean {
-    return coversUpdates(some.flatMap(updateOf), others.flatMap(updateOf))
+  protected override covers(
+    covering: readonly LoadedCell<UpdateSource>[],
+    others: readonly LoadedCell<UpdateSource>[],
+  ): boolean {
+    return coversUpdates(covering.flatMap(updateOf), others.flatMap(updateOf))
   }
 
   protected override isFold(path: Path): boolean {
     return path.startsWith(arrayOfOne)
   }
 
-  protected override feed(fresh: readonly Taken<UpdateSource>[]): boolean {
+  protected override feed(fresh: readonly LoadedCell<UpdateSource>[]): boolean {
     try {
       this.#add(fresh.flatMap(({ source }) => source ?? []))
     } catch (error) {
@@ -184,19 +194,19 @@ export class TextCopy extends Copy<UpdateSource> {
     for (const source of sources) if (source.flaw === undefined && !this.waits(source)) source.settle()
   }
 
-  protected override feedAnew(all: readonly Taken<UpdateSource>[]): void {
+  protected override feedAnew(all: readonly LoadedCell<UpdateSource>[]): void {
     for (let failed = 0; ; failed++) {
       this.reset()
       if (this.feed(all)) return
-      // Leave out the update over which Yjs has thrown, and after several failures all updates.
+      // Exclude the update on which Yjs threw, and after repeated failures all updates.
       const culprit = this.#feed.current
-      for (const { source } of all) source?.restart(failed === failures || source === culprit)
+      for (const { source } of all) source?.restart(failed === maxFailures || source === culprit)
     }
   }
 
   /**
-   * Applies an update from outside, and returns what to write. Editors may send everything that they have, so only the new part counts as
-   * their edit. If nothing is new, nothing is written.
+   * Applies an update from an external editor, and returns the cell contents to write. Editors may send their whole
+   * state, so only the new part counts as the edit. If nothing is new, nothing is written.
    */
   receive(change: Change, bytes: Uint8Array): readonly UpdateSource[] {
     const update = checkUpdate(bytes)
@@ -206,10 +216,10 @@ export class TextCopy extends Copy<UpdateSource> {
     change.mayHold(this.memoryBytes, grownBytes, bytes.length / growthDivisor)
     this.begin(change, 0, 0)
     const sources = piecesOf(update).map((piece) => this.#source(piece))
-    let news: readonly Uint8Array[]
+    let emitted: readonly Uint8Array[]
     let isTogether = false
     try {
-      news = this.#newsOf(() => this.#feed.add(sources))
+      emitted = this.#captureUpdates(() => this.#feed.add(sources))
       if (sources.some(({ flaw }) => flaw === 'costly')) {
         this.#addTogether(sources)
         isTogether = true
@@ -217,24 +227,27 @@ export class TextCopy extends Copy<UpdateSource> {
     } catch (cause) {
       throw isTooLarge(cause) ? cause : documentInvalid('Yjs cannot apply the update', cause)
     }
-    // Only now is it known how much of the update was new.
+    // Only now do we know how much of the update was new.
     change.mayHold(this.memoryBytes, 0, 0)
     for (const { flaw } of sources) if (flaw !== undefined) throw documentInvalid(flawMessages[flaw])
     const pending = sources.some((source) => this.waits(source))
-    const isCut = sources.some(({ cuts }) => cuts)
-    if (news.length === 0 && !isTogether && !isCut) return pending && !this.#waitsFor(bytes) ? sources : []
+    const splitsCharacter = sources.some(({ cuts }) => cuts)
+    if (emitted.length === 0 && !isTogether && !splitsCharacter) return pending && !this.#waitsFor(bytes) ? sources : []
     this.#text = undefined
-    // The news also contain earlier updates that waited for this one, so they may be longer than this update.
-    const isLess = news.every(({ length }) => length < bytes.length)
-    if (pending || isTogether || isCut || !isLess) return sources
-    return news.flatMap((one) => piecesOf(ownUpdate(one))).map((piece) => new UpdateSource(piece))
+    // The emitted updates include earlier ones that were waiting for this one, so they may be longer than it.
+    const isSmaller = emitted.every(({ length }) => length < bytes.length)
+    if (pending || isTogether || splitsCharacter || !isSmaller) return sources
+    return emitted.flatMap((encoded) => piecesOf(parseTrustedUpdate(encoded))).map((piece) => new UpdateSource(piece))
   }
 
-  /** An update that is costly on top of the document may be cheap if everything is fed together: see Feed.add. */
+  /**
+   * Rebuilds the document with `fresh` included. An update that is costly to apply incrementally may be cheap when fed
+   * with all the others; see `add` in yjs-feed.ts.
+   */
   #addTogether(fresh: readonly UpdateSource[]): void {
     const sources = [...this.all()].flatMap(({ source }) => source ?? []).concat(fresh)
     for (const source of sources) {
-      source.update = ownUpdate(source.bytes)
+      source.update = parseTrustedUpdate(source.bytes)
       source.restart(false)
     }
     this.reset()
@@ -249,64 +262,64 @@ export class TextCopy extends Copy<UpdateSource> {
     return false
   }
 
-  /** Makes a local edit, and returns what to write. */
+  /** Applies a local edit, and returns the cell contents to write. */
   edit(change: Change, make: (text: Y.Text) => void): readonly UpdateSource[] {
     this.begin(change, 0, 0)
     const clientSince = (since: number): number => clientOf(change.origin, this.key, since)
     const since = this.authorSince(change, sinceOf, (number) => this.#feed.state(clientSince(number)) > 0)
     this.doc.clientID = clientSince(since)
-    const news = this.#newsOf(() => make(this.root)).map(ownUpdate)
+    const updates = this.#captureUpdates(() => make(this.root)).map(parseTrustedUpdate)
     this.#text = undefined
-    for (const { structs } of news.flatMap(({ sections }) => sections)) {
+    for (const { structs } of updates.flatMap(({ sections }) => sections)) {
       for (const struct of structs) this.#feed.memoryBytes += memoryOf(struct)
     }
-    return news.map((update) => this.#source(update))
+    return updates.map((update) => this.#source(update))
   }
 
-  /** Runs a function, and returns what it added to the document. */
-  #newsOf(run: () => void): readonly Uint8Array[] {
-    const news: Uint8Array[] = []
-    const hear = (update: Uint8Array): void => void news.push(update)
+  /** Calls `run`, and returns the updates that the document emitted meanwhile. */
+  #captureUpdates(run: () => void): readonly Uint8Array[] {
+    const updates: Uint8Array[] = []
+    const onUpdate = (update: Uint8Array): void => void updates.push(update)
     const { doc } = this
-    doc.on('update', hear)
+    doc.on('update', onUpdate)
     try {
       run()
     } finally {
-      doc.off('update', hear)
+      doc.off('update', onUpdate)
     }
-    return news
+    return updates
   }
 
   /**
-   * Writes updates that are in the copy. `isOwn`: the client of local edits wrote characters in them. Such an update proves that all edits
-   * of that client are here, and so does a snapshot.
+   * Writes cells for updates that have already been applied. `isOwn` means that the local-edit client inserted
+   * characters in them. Such an update proves that all of that client's edits are present, as does a snapshot.
    */
   put(change: Change, sources: readonly UpdateSource[], isOwn: boolean = false): void {
     if (sources.length === 0) return
     const { folded, isWhole } = this.fold(change, sources)
-    for (const source of folded) this.#settled(change, [this.placeOf(change, isWhole)], source)
+    for (const source of folded) this.#writeAndSettle(change, [this.placeOf(change, isWhole)], source)
     // Each edit also gets a cell of its own, even if a snapshot in the same delta contains it, so that the history can show it.
-    for (const source of sources) this.#settled(change, this.placeOf(change, isOwn), source)
+    for (const source of sources) this.#writeAndSettle(change, this.placeOf(change, isOwn), source)
   }
 
-  #settled(change: Change, place: readonly unknown[], source: UpdateSource): void {
-    this.write(change, pathOf(place), source)
+  #writeAndSettle(change: Change, address: readonly unknown[], source: UpdateSource): void {
+    this.write(change, pathOf(address), source)
     if (!this.waits(source)) source.settle()
   }
 
   protected override snapshot(): readonly UpdateSource[] | undefined {
     const bytes = yjs().encodeStateAsUpdate(this.doc)
-    const update = bytes.length > snapshotBytes ? undefined : checkUpdate(bytes)
-    if (update === undefined || 'refused' in update || !this.#isReadAlike(update)) return undefined
+    const update = bytes.length > maxDocumentSnapshotBytes ? undefined : checkUpdate(bytes)
+    if (update === undefined || 'refused' in update || !this.#roundTrips(update)) return undefined
     return piecesOf(update).map((piece) => new UpdateSource(piece))
   }
 
   protected override merged(segment: readonly UpdateSource[]): UpdateSource {
-    return new UpdateSource(ownUpdate(yjs().mergeUpdates(segment.map(({ bytes }) => bytes))))
+    return new UpdateSource(parseTrustedUpdate(yjs().mergeUpdates(segment.map(({ bytes }) => bytes))))
   }
 
-  /** Whether a reader of this snapshot gets the same text. */
-  #isReadAlike(snapshot: Update): boolean {
+  /** Reports whether loading this snapshot yields the same text. */
+  #roundTrips(snapshot: Update): boolean {
     const doc = new (yjs().Doc)()
     const root = doc.getText(rootName)
     const feed = new Feed(doc)
@@ -317,12 +330,12 @@ export class TextCopy extends Copy<UpdateSource> {
 }
 
 /** Parses the bytes again, because a source drops its structs once they are in the document. */
-function updateOf({ source }: Taken<UpdateSource>): readonly Update[] {
-  return source === undefined ? [] : [ownUpdate(source.bytes)]
+function updateOf({ source }: LoadedCell<UpdateSource>): readonly Update[] {
+  return source === undefined ? [] : [parseTrustedUpdate(source.bytes)]
 }
 
-/** Parses bytes from Yjs or from this module. */
-function ownUpdate(bytes: Uint8Array): Update {
+/** Parses trusted bytes, produced by Yjs or by this module. */
+function parseTrustedUpdate(bytes: Uint8Array): Update {
   const update = checkUpdate(bytes)
   assert(!('refused' in update), 'updates that Yjs encodes pass the check')
   return update
@@ -330,21 +343,23 @@ function ownUpdate(bytes: Uint8Array): Update {
 
 /** Splits an update that is too large for a cell. */
 function piecesOf(update: Update): readonly Update[] {
-  return update.bytes.length <= cellBytes ? [update] : cutUpdate(update, cellBytes).map(ownUpdate)
+  return update.bytes.length <= maxCompactedCellBytes
+    ? [update]
+    : splitUpdate(update, maxCompactedCellBytes).map(parseTrustedUpdate)
 }
 
 const flawMessages: Readonly<Record<Flaw, string>> = {
   clash: 'the update has other content for units that a Yjs client wrote before: two writers use one client id',
   costly: 'Yjs would take too long to find the positions of its items',
-  deep: `the update nests shared types more than ${typeDepth} deep`,
+  deep: `the update nests shared types more than ${maxTypeDepth} deep`,
   failed: 'Yjs cannot apply the update',
 }
 
-function open(cells: Cells): TextCopy {
-  return copyBehind(cells, TextCopy)
+function open(cells: Cells): MaterializedText {
+  return materializeDocument(cells, MaterializedText)
 }
 
-function place(copy: TextCopy, name: string, at: number): number {
+function checkPosition(copy: MaterializedText, name: string, at: number): number {
   const { length } = copy.root
   if (at > length) {
     throw new SkeinError('out_of_range', `the text has ${length} characters`, { argument: name, length })
@@ -355,10 +370,16 @@ function place(copy: TextCopy, name: string, at: number): number {
   return at
 }
 
-function inserted(copy: TextCopy, change: Change, holder: Y.Text, at: number, added: string): readonly UpdateSource[] {
+function insertText(
+  copy: MaterializedText,
+  change: Change,
+  holder: Y.Text,
+  at: number,
+  added: string,
+): readonly UpdateSource[] {
   const sources: UpdateSource[] = []
   for (let from = 0; from < added.length;) {
-    let stop = Math.min(added.length, from + pieceUnits)
+    let stop = Math.min(added.length, from + maxUnitsPerUpdate)
     if (splitsPair(added, stop)) stop--
     const piece = added.slice(from, stop)
     sources.push(...copy.edit(change, () => holder.insert(at + from, piece)))
@@ -376,18 +397,18 @@ export const text: CrdtType<string> = {
     insert: {
       parameters: ['at', 'text'],
       run: (cells, change, args) =>
-        withCopy(cells, change, TextCopy, (copy) => {
-          const at = place(copy, 'at', integerArgument(args, 'at', { min: 0 }))
-          copy.put(change, inserted(copy, change, copy.root, at, textArgument(args, 'text')), true)
+        withDocument(cells, change, MaterializedText, (copy) => {
+          const at = checkPosition(copy, 'at', integerArgument(args, 'at', { min: 0 }))
+          copy.put(change, insertText(copy, change, copy.root, at, textArgument(args, 'text')), true)
         }),
     },
     delete: {
       parameters: ['at', 'count'],
       run: (cells, change, args) =>
-        withCopy(cells, change, TextCopy, (copy) => {
-          const at = place(copy, 'at', integerArgument(args, 'at', { min: 0 }))
+        withDocument(cells, change, MaterializedText, (copy) => {
+          const at = checkPosition(copy, 'at', integerArgument(args, 'at', { min: 0 }))
           const count = integerArgument(args, 'count', { min: 0 })
-          place(copy, 'count', at + count)
+          checkPosition(copy, 'count', at + count)
           if (count > 0)
             copy.put(
               change,
@@ -398,18 +419,18 @@ export const text: CrdtType<string> = {
     replace: {
       parameters: ['find', 'text'],
       run: (cells, change, args) =>
-        withCopy(cells, change, TextCopy, (copy) => {
+        withDocument(cells, change, MaterializedText, (copy) => {
           const { length } = textArgument(args, 'find')
           const added = textArgument(args, 'text')
           const { holder, at } = copy.find(textArgument(args, 'find'))
           const removed = length === 0 ? [] : copy.edit(change, () => holder.delete(at, length))
-          copy.put(change, [...removed, ...inserted(copy, change, holder, at, added)], added !== '')
+          copy.put(change, [...removed, ...insertText(copy, change, holder, at, added)], added !== '')
         }),
     },
     update: {
       parameters: ['update'],
       run: (cells, change, args) =>
-        withCopy(cells, change, TextCopy, (copy) =>
+        withDocument(cells, change, MaterializedText, (copy) =>
           copy.put(change, copy.receive(change, bytesArgument(args, 'update'))),
         ),
     },
@@ -426,9 +447,11 @@ export const text: CrdtType<string> = {
   isContested: () => false,
 }
 
-/** A separate copy of the whole document. The caller may edit it, and write the resulting updates with `update`. */
+/**
+ * Returns an independent copy of the document. The caller may edit it and submit the resulting updates with `update`.
+ */
 export function ydoc(cells: Cells): Y.Doc {
-  const copy = new TextCopy()
+  const copy = new MaterializedText()
   copy.follow(cells)
   const { doc } = copy
   // Subdocuments were created while the feed had replaced the client id.
@@ -436,7 +459,7 @@ export function ydoc(cells: Cells): Y.Doc {
   return doc
 }
 
-/** An update (V1) for a Yjs client: everything that its state vector lacks, or the whole document. */
+/** Encodes a V1 update for a Yjs client: everything missing from its state vector, or else the whole document. */
 export function stateAsUpdate(cells: Cells, stateVector?: Uint8Array): Uint8Array {
   const { doc } = open(cells)
   if (stateVector === undefined) return yjs().encodeStateAsUpdate(doc)

@@ -3,9 +3,9 @@ import * as encoding from 'lib0/encoding'
 import * as Y from 'yjs'
 import { fromHex } from '../../base/bytes.ts'
 import { prng, type Prng } from '../../base/prng.ts'
-import { checkUpdate, updateDepth, type Update } from './yjs-check.ts'
+import { checkUpdate, maxUpdateDepth, type Update } from './yjs-check.ts'
 import { editing } from '../../../test/support/crdt/types/yjs-edits.test-model.ts'
-import { Feed, UpdateSource, cutUpdate, typeDepth } from './yjs-feed.ts'
+import { Feed, UpdateSource, splitUpdate, maxTypeDepth } from './yjs-feed.ts'
 import { sized } from '../../../test/support/random-runs.ts'
 
 const { writeUint8, writeVarString, writeVarUint, writeVarUint8Array, writeAny } = encoding
@@ -181,10 +181,10 @@ describe('the check', () => {
       'a number beyond 2^53',
     ],
     ['a number without end', new Uint8Array(30).fill(0x80), 'a number beyond 2^53'],
-    ['a value nested to the bound', nested(updateDepth - 1), 'accepted'],
-    ['a value nested too deep', nested(updateDepth), 'a value nested too deep'],
-    ['JSON nested to the bound', embed(deep('[', ']', updateDepth)), 'accepted'],
-    ['JSON nested too deep', embed(deep('{"a":[', ']}', updateDepth)), 'JSON nested too deep'],
+    ['a value nested to the bound', nested(maxUpdateDepth - 1), 'accepted'],
+    ['a value nested too deep', nested(maxUpdateDepth), 'a value nested too deep'],
+    ['JSON nested to the bound', embed(deep('[', ']', maxUpdateDepth)), 'accepted'],
+    ['JSON nested too deep', embed(deep('{"a":[', ']}', maxUpdateDepth)), 'JSON nested too deep'],
     ['brackets inside a JSON string', embed(JSON.stringify('["\\"['.repeat(200))), 'accepted'],
     ['invalid JSON', embed('{"a":'), 'invalid JSON'],
     ['text that is not UTF-8', string([0xc0, 0x80]), 'a string that is not UTF-8'],
@@ -234,7 +234,7 @@ describe('the feed', () => {
       const [first] = docs as [Y.Doc]
       const mixed = updates.map((update) => ({ update, at: chance.uint32() })).sort((a, b) => a.at - b.at)
       const whole = Y.encodeStateAsUpdate(first)
-      const pieces = cutUpdate(checked(whole), 64)
+      const pieces = splitUpdate(checked(whole), 64)
       for (const some of [updates, mixed.map(({ update }) => update), [whole], pieces]) {
         const { doc, text, flaws, feed, sources } = fed(...some)
         expect(flaws.every((flaw) => flaw === undefined)).toBe(true)
@@ -290,8 +290,8 @@ describe('the feed', () => {
         else for (const value of [7, 0, 2, index - 1]) writeVarUint(encoder, value)
         writeVarUint(encoder, 0)
       })
-    expect(fed(chain(typeDepth)).flaws).toEqual([undefined])
-    expect(fed(chain(typeDepth + 1)).flaws).toEqual(['deep'])
+    expect(fed(chain(maxTypeDepth)).flaws).toEqual([undefined])
+    expect(fed(chain(maxTypeDepth + 1)).flaws).toEqual(['deep'])
     expect(cost(1000, () => fed(chain(40_000)))).toBeLessThan(1000)
   })
 

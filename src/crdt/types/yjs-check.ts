@@ -1,20 +1,20 @@
 /**
- * A bounded structural check of a Yjs update in format V1 (Nicolaescu et al., Near Real-Time Peer-to-Peer Shared
+ * Bounded structural validation of a Yjs update in format V1 (Nicolaescu et al., Near Real-Time Peer-to-Peer Shared
  * Editing on Extensible Data Types, 2016; the layout is that of yjs 13 and lib0). Yjs trusts its input: it allocates
- * by a count before reading the items, reads `undefined` beyond the end, and its V2 decoders loop forever on some
- * inputs of thirty bytes. So updates from outside are checked here first, and Yjs only gets those that pass.
+ * from a count before reading the items, reads `undefined` past the end, and its V2 decoders loop forever on some
+ * thirty-byte inputs. Untrusted updates therefore reach Yjs only after passing this check.
  *
- * The verdict depends only on the bytes and is the same on every machine. The check takes linear time. Every count is
- * at most the number of remaining bytes, every string is valid UTF-8, the nesting of values is limited, and nothing
- * follows the end. This proves that Yjs can decode the update, not that it can integrate it: yjs-feed.ts limits what
- * structs cost in a document.
+ * The result depends only on the bytes and is the same on every machine. Validation takes linear time. Every count must
+ * be at most the number of remaining bytes, every string valid UTF-8, value nesting bounded, and there must be no
+ * trailing bytes. This proves that Yjs can decode the update, not that it can integrate it; yjs-feed.ts bounds the cost
+ * of integration.
  */
 import { limits } from '../../base/limits.ts'
 import type { Value } from '../../base/value.ts'
-import { BoundedReader, refuse, unlessRefused, type RefusedBytes } from '../../base/bounded-reader.ts'
+import { BoundedReader, rejectBytes, catchRejection, type RejectedBytes } from '../../base/bounded-reader.ts'
 
-/** Limit for the nesting of values. A guess: ten times what editors use, and far below what the stack can hold. */
-export const updateDepth = 100
+/** Maximum nesting depth of values. Untuned: ten times what editors use, and far below the stack limit. */
+export const maxUpdateDepth = 100
 
 /** The five low bits of a struct's first byte. */
 export const structKind = {
@@ -37,7 +37,7 @@ export interface UnitId {
   readonly clock: number
 }
 
-/** The facts that are needed to place a struct, and where its bytes are. */
+/** What is needed to integrate a struct, and the location of its bytes. */
 export interface Struct extends UnitId {
   readonly kind: number
   /** How many units of its client's clock the struct takes. */
@@ -48,7 +48,7 @@ export interface Struct extends UnitId {
   readonly end: number
   readonly left: UnitId | undefined
   readonly right: UnitId | undefined
-  /** Its parent, unless its neighbours determine it: the name of a root, or the item that holds a type. */
+  /** The parent, unless the neighbours imply it: a root's name, or the item that contains a type. */
   readonly parent: UnitId | string | undefined
   /** Whether the struct is under a key: an entry of a map, or an attribute. */
   readonly keyed: boolean
@@ -83,7 +83,7 @@ class UpdateReader extends BoundedReader {
     for (let scale = 0x40, byte = head; byte >= 0x80; scale *= 0x80) {
       byte = this.byte()
       value += (byte & 0x7f) * scale
-      if (value > Number.MAX_SAFE_INTEGER || scale > 2 ** 48) refuse('a number beyond 2^53')
+      if (value > Number.MAX_SAFE_INTEGER || scale > 2 ** 48) rejectBytes('a number beyond 2^53')
     }
     return (head & 0x40) === 0 ? value : -value
   }
@@ -94,7 +94,7 @@ class UpdateReader extends BoundedReader {
   }
 
   item(): void {
-    if (++this.#items > limits.documentItems) refuse(`more than ${limits.documentItems} items`)
+    if (++this.#items > limits.documentItems) rejectBytes(`more than ${limits.documentItems} items`)
   }
 
   id(): UnitId {
@@ -113,19 +113,19 @@ class UpdateReader extends BoundedReader {
         else if (unit === 0x22) quoted = false
       } else if (unit === 0x22) quoted = true
       else if (unit === 0x5b || unit === 0x7b) {
-        if (++depth > updateDepth) refuse('JSON nested too deep')
+        if (++depth > maxUpdateDepth) rejectBytes('JSON nested too deep')
       } else if (unit === 0x5d || unit === 0x7d) depth--
     }
     try {
       return JSON.parse(text) as Value
     } catch {
-      return refuse('invalid JSON')
+      return rejectBytes('invalid JSON')
     }
   }
 
-  /** Any value in lib0's encoding. Large integers become the nearest number. */
+  /** Reads any value in lib0's encoding. Large integers are rounded to the nearest number. */
   any(depth: number): Value {
-    if (depth > updateDepth) refuse('a value nested too deep')
+    if (depth > maxUpdateDepth) rejectBytes('a value nested too deep')
     this.item()
     const head = this.byte()
     switch (head) {
@@ -158,20 +158,20 @@ class UpdateReader extends BoundedReader {
       case 116:
         return this.view(this.uint())
       default:
-        return refuse('a value of an unknown kind')
+        return rejectBytes('a value of an unknown kind')
     }
   }
 
   /** The options of a subdocument: an object whose members Yjs passes to `new Doc`. */
   options(): void {
     const from = this.at
-    if (this.byte() !== 118) refuse('options that are not an object')
+    if (this.byte() !== 118) rejectBytes('options that are not an object')
     this.at = from
     this.any(1)
     const end = this.at
     this.at = from + 1
     for (let left = this.count(); left > 0; left--) {
-      if (this.string() === 'gcFilter') refuse('an option that is code')
+      if (this.string() === 'gcFilter') rejectBytes('an option that is code')
       this.any(2)
     }
     this.at = end
@@ -195,7 +195,7 @@ class UpdateReader extends BoundedReader {
         return [[this.string(), this.json()]]
       case structKind.type: {
         const type = this.uint()
-        if (type > 6) refuse('a shared type of an unknown kind')
+        if (type > 6) rejectBytes('a shared type of an unknown kind')
         // Only XML elements and XML hooks have names.
         return [type === 3 || type === 5 ? [type, this.string()] : [type]]
       }
@@ -207,7 +207,7 @@ class UpdateReader extends BoundedReader {
         return [guid]
       }
       default:
-        return refuse('a struct of an unknown kind')
+        return rejectBytes('a struct of an unknown kind')
     }
   }
 
@@ -224,14 +224,14 @@ class UpdateReader extends BoundedReader {
     let content = this.at
     let length: number
     if (kind === structKind.gc || kind === structKind.skip) {
-      if (info !== kind) refuse('a gap with the marks of an item')
+      if (info !== kind) rejectBytes('a gap with the marks of an item')
       length = this.uint()
     } else {
       if ((info & 0x80) !== 0) left = this.id()
       if ((info & 0x40) !== 0) right = this.id()
       if ((info & 0xc0) === 0) {
         const named = this.uint()
-        if (named > 1) refuse('a parent of an unknown kind')
+        if (named > 1) rejectBytes('a parent of an unknown kind')
         parent = named === 1 ? this.string() : this.id()
         if ((info & 0x20) !== 0) key = this.string()
       }
@@ -241,10 +241,11 @@ class UpdateReader extends BoundedReader {
         length = text.length
       } else length = kind === structKind.deleted ? this.uint() : this.content(kind).length
     }
-    if (length === 0) refuse('a struct without length')
-    if (clock + length > Number.MAX_SAFE_INTEGER) refuse('a clock beyond 2^53')
+    if (length === 0) rejectBytes('a struct without length')
+    if (clock + length > Number.MAX_SAFE_INTEGER) rejectBytes('a clock beyond 2^53')
     for (const id of [left, right, parent]) {
-      if (typeof id === 'object' && id.client === client && id.clock >= clock) refuse('a struct that depends on itself')
+      if (typeof id === 'object' && id.client === client && id.clock >= clock)
+        rejectBytes('a struct that depends on itself')
     }
     const keyed = (info & 0x20) !== 0
     return { client, clock, kind, length, start, content, end: this.at, left, right, parent, keyed, key, text }
@@ -257,7 +258,7 @@ class UpdateReader extends BoundedReader {
     for (let left = this.count(); left > 0; left--) {
       const count = this.count()
       const client = this.uint()
-      if (clients.has(client)) refuse('a client named twice')
+      if (clients.has(client)) rejectBytes('a client named twice')
       clients.add(client)
       const first = this.uint()
       let clock = first
@@ -275,25 +276,25 @@ class UpdateReader extends BoundedReader {
     clients.clear()
     for (let left = this.count(); left > 0; left--) {
       const client = this.uint()
-      if (clients.has(client)) refuse('a client named twice')
+      if (clients.has(client)) rejectBytes('a client named twice')
       clients.add(client)
       for (let more = this.count(); more > 0; more--) {
         this.item()
         const clock = this.uint()
         const length = this.uint()
-        if (length === 0) refuse('a deletion without length')
-        if (clock + length > Number.MAX_SAFE_INTEGER) refuse('a clock beyond 2^53')
+        if (length === 0) rejectBytes('a deletion without length')
+        if (clock + length > Number.MAX_SAFE_INTEGER) rejectBytes('a clock beyond 2^53')
         deletions.push({ client, clock, length })
       }
     }
-    if (!this.done) refuse('bytes follow the end')
+    if (!this.done) rejectBytes('bytes follow the end')
     return { bytes: this.bytes, sections, deletions }
   }
 }
 
-/** Parses an update, or returns why it must not be decoded. */
-export function checkUpdate(bytes: Uint8Array): Update | RefusedBytes {
-  return unlessRefused(() => new UpdateReader(bytes).update())
+/** Parses an update, or returns the reason for rejecting it. */
+export function checkUpdate(bytes: Uint8Array): Update | RejectedBytes {
+  return catchRejection(() => new UpdateReader(bytes).update())
 }
 
 /** The content of a struct in a checked update, one value per unit. A shared type yields its number and its name. */

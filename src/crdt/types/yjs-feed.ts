@@ -1,39 +1,44 @@
 /**
- * Feeds checked updates (yjs-check.ts) to a Yjs document. Each struct goes in separately, once everything that it depends on is there.
- * Yjs can order updates by itself, but does not guarantee this:
+ * Feeds validated updates (yjs-check.ts) to a Yjs document, one struct at a time, each once its dependencies are
+ * present. Yjs can order updates itself, but without these guarantees:
  *
- *  - The pending part of each update is known, costs nothing while it waits, and never enters the document. Yjs encodes everything that
- *    is pending again at each update.
- *  - The cost is limited. A well-formed update of 120 KB can keep Yjs busy for minutes: each struct may name two neighbours that are far
- *    apart, and Yjs examines everything between them. This code takes the same steps first, and counts them against an allowance that
- *    grows with the bytes that were fed.
- *  - The nesting of types is limited, because Yjs deletes and notifies recursively.
- *  - It finds structs whose units exist with other content, as when two writers use one client id. It cannot find them if that content
- *    was deleted since.
+ *  - The pending part of each update is known, costs nothing while it waits, and never enters the document. Yjs
+ *    re-encodes everything pending on every update.
+ *  - Cost is bounded. A well-formed 120 KB update can keep Yjs busy for minutes, because each struct may name two
+ *    distant neighbours and Yjs scans everything between them. This code performs the same scan first, and charges it
+ *    to an allowance that grows with the bytes fed.
+ *  - Type nesting is bounded, because Yjs deletes and notifies recursively.
+ *  - Structs whose units already exist with different content are detected, as when two writers share a client id. This
+ *    is not possible once that content has been deleted.
  *
- * A struct that fails is a *flaw* of its update. That struct and the rest of its section stay out, and everything else goes in. Only with
- * a flaw does the order of the updates matter. The caller must then start again with all of them in one defined order.
+ * A struct that fails is a *flaw* of its update. It and the rest of its section are excluded, and everything else is
+ * applied. The order of updates matters only if there is a flaw; the caller must then rebuild from all of them in a
+ * deterministic order.
  */
 import type * as Y from 'yjs'
-import { joined, utf8, utf8Length } from '../../base/bytes.ts'
+import { concatBytes, utf8, utf8Length } from '../../base/bytes.ts'
 import { firstIndex } from '../../base/search.ts'
 import { none } from '../../base/short-lists.ts'
 import { checkMemory } from './document-copy.ts'
 import { yjs } from './document-libraries.ts'
 import { structKind, type Deletion, type Section, type Struct, type UnitId, type Update } from './yjs-check.ts'
 
-/** Limit for types inside types. A guess: far beyond any document, far below what the stack can hold. */
-export const typeDepth = 256
+/** Maximum nesting depth of shared types. Untuned: far beyond any real document, and far below the stack limit. */
+export const maxTypeDepth = 256
 
-/** The allowance for steps between neighbours. Measured: a million steps take about half a second, here and in Yjs. */
-const stepsAtFirst = 1_000_000
-const stepsAByte = 4
-/** Each step back to the first value of a map's key only follows a pointer. */
+/**
+ * The allowance for scan steps between neighbours. Measured: a million steps take about half a second, both here and in
+ * Yjs.
+ */
+const initialSteps = 1_000_000
+const stepsPerByte = 4
+/** Cost of one step back towards the first value of a map key, which only follows a pointer. */
 const cheapStep = 1 / 16
 
 /**
- * Bytes of memory that a struct takes in a document. Measured in yjs 13.6.33 over 20,000 of each kind: a single letter takes 160, an embed
- * 200, a shared type 500, a subdocument 1,900, and an empty object in an array 26 for each of its bytes.
+ * Estimates the bytes of memory that a struct occupies in a document. Measured with yjs 13.6.33 over 20,000 of each
+ * kind: a single character takes 160, an embed 200, a shared type 500, a subdocument 1,900, and an empty object in an
+ * array 26 per encoded byte.
  */
 export function memoryOf({ kind, content, end }: Struct): number {
   const bytes = end - content
@@ -44,14 +49,17 @@ export function memoryOf({ kind, content, end }: Struct): number {
 
 export type Flaw = 'clash' | 'costly' | 'deep' | 'failed'
 
-/** One update on its way into a document. */
+/** An update and the state of its integration into a document. */
 export class UpdateSource {
   update: Update
-  /** Why a struct of this update stays out of the document. */
+  /** The reason why a struct of this update is excluded from the document, if any. */
   flaw: Flaw | undefined
   /** How many sections of this update wait for structs of other updates. */
   waiting = 0
-  /** This update was the first to show that a character was cut in two. It must be written even if Yjs reports nothing new. */
+  /**
+   * Whether this update was the first to reveal a split surrogate pair. It must then be written even if Yjs reports
+   * nothing new.
+   */
   cuts = false
 
   constructor(update: Update) {
@@ -67,7 +75,7 @@ export class UpdateSource {
     this.update = { bytes: this.update.bytes, sections: [], deletions: [] }
   }
 
-  /** Prepares the update for another document. If Yjs failed on the update, it stays out there too. */
+  /** Resets the update for feeding to another document. An update on which Yjs failed remains excluded. */
   restart(failed: boolean): void {
     this.waiting = 0
     this.flaw = failed || this.flaw === 'failed' ? 'failed' : undefined
@@ -110,11 +118,11 @@ type Ranges = Map<number, readonly Range[]>
 
 function rangesOf(all: readonly Deletion[]): Ranges {
   const byClient = Map.groupBy(all, ({ client }) => client)
-  return new Map(Array.from(byClient, ([client, some]) => [client, union(some.map(rangeOf))]))
+  return new Map(Array.from(byClient, ([client, deletions]) => [client, union(deletions.map(rangeOf))]))
 }
 
-/** Whether `some` have every unit and every deletion of `others`. */
-export function coversUpdates(some: readonly Update[], others: readonly Update[]): boolean {
+/** Reports whether `covering` contains every unit and every deletion of `others`. */
+export function coversUpdates(covering: readonly Update[], others: readonly Update[]): boolean {
   const unitsOf = ({ sections }: Update): readonly Deletion[] =>
     sections.flatMap(({ structs }) => structs.filter(({ kind }) => kind !== structKind.skip))
   const deletionsOf = ({ deletions }: Update): readonly Deletion[] => deletions
@@ -127,19 +135,19 @@ export function coversUpdates(some: readonly Update[], others: readonly Update[]
         return at < mine.length && (mine[at] as Range).clock <= range.clock
       })
     })
-  return [unitsOf, deletionsOf].every((of) => covers(rangesOf(some.flatMap(of)), rangesOf(others.flatMap(of))))
+  return [unitsOf, deletionsOf].every((of) => covers(rangesOf(covering.flatMap(of)), rangesOf(others.flatMap(of))))
 }
 
-export const halfOfPair: RegExp = /[\ud800-\udfff]/
-/** Yjs writes this for each half of a character that it cuts in two. */
-const halfOfCut = '\ufffd'
+export const surrogatePattern: RegExp = /[\ud800-\udfff]/
+/** The replacement character, which Yjs writes for each half of a surrogate pair that it splits. */
+const replacementCharacter = '\ufffd'
 
 /** No update can have this client id, so Yjs never takes a foreign struct for its own. */
 const noClient = -1
 
 export class Feed {
   readonly doc: Y.Doc
-  #steps = stepsAtFirst
+  #steps = initialSteps
   /** The update that is being fed. If Yjs throws, it is the cause. */
   current: UpdateSource | undefined
   /** Roughly the memory that the document takes. */
@@ -156,7 +164,10 @@ export class Feed {
     this.doc = doc
   }
 
-  /** Returns whether the document changed. After an error of Yjs, which is passed on, the document is unusable. */
+  /**
+   * Feeds updates, and returns whether the document changed. If Yjs throws, the error propagates and the document is
+   * unusable.
+   */
   add(sources: readonly UpdateSource[]): boolean {
     const { doc } = this
     const own = doc.clientID
@@ -166,12 +177,13 @@ export class Feed {
       doc.transact((transaction) => {
         const cursors: Cursor[] = []
         for (const source of sources) {
-          this.#steps += stepsAByte * source.update.bytes.length
+          this.#steps += stepsPerByte * source.update.bytes.length
           source.waiting += source.update.sections.length
           for (const section of source.update.sections) cursors.push(new Cursor(source, section))
         }
-        // Higher clients first, as Yjs writes them. If two clients wrote much at one place, the items of the lower one then go directly
-        // to their position. In the other order, each item of one would have to pass all items of the other.
+        // Higher client ids first, as Yjs encodes them. If two clients inserted many items at one position, those of
+        // the lower client then integrate directly. In the opposite order, each item of one would scan all items of the
+        // other.
         cursors.sort((a, b) => b.section.client - a.section.client)
         for (const cursor of cursors) this.#run(cursor)
         this.#wait(sources.flatMap((source) => source.update.deletions))
@@ -215,7 +227,7 @@ export class Feed {
         if (end(struct) <= state) continue
         blocked = this.#missing(struct, state)
         if (blocked !== undefined) break
-        const flaw = this.#place(struct, state, source.update.bytes)
+        const flaw = this.#integrate(struct, state, source.update.bytes)
         if (flaw !== undefined) {
           source.flaw = flaw
           break
@@ -235,7 +247,7 @@ export class Feed {
     }
   }
 
-  /** The unit that must be there before this struct can be placed. */
+  /** Returns a missing unit that this struct depends on, if any. */
   #missing(struct: Struct, state: number): UnitId | undefined {
     if (struct.clock > state) return { client: struct.client, clock: struct.clock - 1 }
     for (const id of [struct.left, struct.right, struct.parent]) {
@@ -266,9 +278,9 @@ export class Feed {
     return list.splice(from)
   }
 
-  #place(struct: Struct, state: number, bytes: Uint8Array): Flaw | undefined {
+  #integrate(struct: Struct, state: number, bytes: Uint8Array): Flaw | undefined {
     if (struct.kind !== structKind.gc) {
-      const flaw = this.#look(struct, state)
+      const flaw = this.#precheck(struct, state)
       if (flaw !== undefined) return flaw
     }
     this.memoryBytes += memoryOf(struct)
@@ -281,8 +293,8 @@ export class Feed {
     return 'failed'
   }
 
-  /** Takes the steps by which Yjs will find the position of an item (Item.integrate), and counts them. */
-  #look(struct: Struct, state: number): Flaw | undefined {
+  /** Dry-runs the scan by which Yjs will position an item (Item.integrate), and charges its steps to the allowance. */
+  #precheck(struct: Struct, state: number): Flaw | undefined {
     // If the first units of the struct are there, the rest follows them.
     const after = struct.clock < state ? { client: struct.client, clock: state - 1 } : struct.left
     const left = this.#item(after)
@@ -298,7 +310,7 @@ export class Feed {
     if (left !== undefined && right !== undefined && (right.parent !== parent || right.parentSub !== key))
       return 'clash'
     if (!(parent instanceof yjs().AbstractType)) return undefined
-    if (struct.kind === structKind.type && depthOf(parent) >= typeDepth) return 'deep'
+    if (struct.kind === structKind.type && depthOf(parent) >= maxTypeDepth) return 'deep'
 
     let other: Y.Item | null
     const splits = left !== undefined && after !== undefined && after.clock < left.id.clock + left.length - 1
@@ -340,28 +352,28 @@ export class Feed {
     return yjs().getItem(this.doc.store, yjs().createID(id.client, id.clock))
   }
 
-  /** Whether the document has other content for the units of this struct before `until`. */
+  /** Reports whether the document has different content for this struct's units before `until`. */
   #clashes(source: UpdateSource, struct: Struct, until: number): boolean {
     const { client, kind } = struct
     if (kind === structKind.gc) return false
     for (let clock = struct.clock; clock < until;) {
-      const there = this.#item({ client, clock }) as Y.Item
-      const stop = Math.min(until, there.id.clock + there.length)
+      const existing = this.#item({ client, clock }) as Y.Item
+      const stop = Math.min(until, existing.id.clock + existing.length)
       // Garbage-collected content cannot be compared.
-      if (there instanceof yjs().Item) {
+      if (existing instanceof yjs().Item) {
         const before = { client, clock: clock - 1 }
         const left = clock === struct.clock ? struct.left : before
-        if (!same(left, clock === there.id.clock ? there.origin : before)) return true
-        if (!same(struct.right, there.rightOrigin)) return true
+        if (!same(left, clock === existing.id.clock ? existing.origin : before)) return true
+        if (!same(struct.right, existing.rightOrigin)) return true
         if (struct.parent !== undefined && clock === struct.clock) {
-          if (this.#parentOf(struct) !== there.parent || (struct.key ?? null) !== there.parentSub) return true
+          if (this.#parentOf(struct) !== existing.parent || (struct.key ?? null) !== existing.parentSub) return true
         }
-        if (!there.deleted && kind !== structKind.deleted) {
-          if (there.content.getRef() !== kind) return true
-          if (there.content instanceof yjs().ContentString) {
+        if (!existing.deleted && kind !== structKind.deleted) {
+          if (existing.content.getRef() !== kind) return true
+          if (existing.content instanceof yjs().ContentString) {
             const mine = struct.text.slice(clock - struct.clock, stop - struct.clock)
-            const theirs = there.content.str.slice(clock - there.id.clock, stop - there.id.clock)
-            if (mine !== theirs && !this.#cutsAlike(source, mine, theirs, { client, clock })) return true
+            const theirs = existing.content.str.slice(clock - existing.id.clock, stop - existing.id.clock)
+            if (mine !== theirs && !this.#reconcileSplitPairs(source, mine, theirs, { client, clock })) return true
           }
         }
       }
@@ -371,16 +383,18 @@ export class Feed {
   }
 
   /**
-   * Whether the texts are equal except for characters that Yjs cut in two on one side, as when an editor changes only the second unit of
-   * an emoji. Such a character is then cut here too, so that all replicas read the same, whichever text came first.
+   * Reports whether the texts are equal apart from surrogate pairs that Yjs split on one side, as when an editor
+   * changes only the second code unit of an emoji. Such pairs are then split here too, so that all replicas converge
+   * whichever text arrived first.
    */
-  #cutsAlike(source: UpdateSource, mine: string, theirs: string, { client, clock }: UnitId): boolean {
+  #reconcileSplitPairs(source: UpdateSource, mine: string, theirs: string, { client, clock }: UnitId): boolean {
     const cuts: number[] = []
     for (let at = 0; at < mine.length; at++) {
       if (mine[at] === theirs[at]) continue
       const isSecond = theirs.charCodeAt(at) >= 0xdc00
-      if (mine[at] === halfOfCut && halfOfPair.test(theirs[at] as string)) cuts.push(isSecond ? at : at + 1)
-      else if (theirs[at] !== halfOfCut || !halfOfPair.test(mine[at] as string)) return false
+      if (mine[at] === replacementCharacter && surrogatePattern.test(theirs[at] as string))
+        cuts.push(isSecond ? at : at + 1)
+      else if (theirs[at] !== replacementCharacter || !surrogatePattern.test(mine[at] as string)) return false
     }
     if (cuts.length === 0) return true
     this.doc.transact((transaction) => {
@@ -452,7 +466,7 @@ function depthOf(type: Y.AbstractType<unknown>): number {
   return depth
 }
 
-/** Numbers in the variable length of lib0, as updates have them. */
+/** Encodes numbers as lib0 varints, the format used in updates. */
 function uints(values: readonly number[]): Uint8Array {
   const bytes: number[] = []
   for (let value of values) {
@@ -463,7 +477,7 @@ function uints(values: readonly number[]): Uint8Array {
 }
 
 function oneStruct({ client, clock, start, end: stop }: Struct, bytes: Uint8Array): Uint8Array {
-  return joined([uints([1, 1, client, clock]), bytes.subarray(start, stop), noDeletions])
+  return concatBytes([uints([1, 1, client, clock]), bytes.subarray(start, stop), noDeletions])
 }
 
 const noDeletions = uints([0])
@@ -475,8 +489,8 @@ interface Part {
 }
 
 /**
- * Divides parts into runs of about `maxBytes`, in order. The parts of a client are adjacent. A run has parts of one client, or at most one
- * part of each.
+ * Groups parts, in order, into runs of about `maxBytes`. A client's parts must be adjacent. A run holds parts of a
+ * single client if `isOneClient`, otherwise at most one part per client.
  */
 function runsOf<P extends Part>(parts: readonly P[], maxBytes: number, isOneClient: boolean): P[][] {
   const runs: P[][] = []
@@ -495,27 +509,29 @@ function runsOf<P extends Part>(parts: readonly P[], maxBytes: number, isOneClie
 }
 
 /**
- * Splits an update into several of about `maxBytes`. Each is valid, and those with parts of one client are in order. A string that is
- * longer than that becomes several strings, as if it had been typed in steps.
+ * Splits an update into several of about `maxBytes`. Each is valid, and each client's parts stay in order. A longer
+ * string is split into several, as if it had been typed incrementally.
  */
-export function cutUpdate({ bytes, sections, deletions }: Update, maxBytes: number): Uint8Array[] {
-  const pieces = sections.flatMap(({ structs }) => structs.flatMap((struct) => cutStruct(struct, bytes, maxBytes)))
+export function splitUpdate({ bytes, sections, deletions }: Update, maxBytes: number): Uint8Array[] {
+  const pieces = sections.flatMap(({ structs }) => structs.flatMap((struct) => splitStruct(struct, bytes, maxBytes)))
   const written = runsOf(pieces, maxBytes, true).map((run): Part => {
     const [{ client, clock }] = run as [Piece]
-    return { client, bytes: joined([uints([run.length, client, clock]), ...run.map((piece) => piece.bytes)]) }
+    return { client, bytes: concatBytes([uints([run.length, client, clock]), ...run.map((piece) => piece.bytes)]) }
   })
   const deleted: Part[] = []
   // A range takes up to sixteen bytes.
-  const most = maxBytes >> 4
+  const maxRanges = maxBytes >> 4
   for (const [client, ranges] of rangesOf(deletions)) {
-    for (let at = 0; at < ranges.length; at += most) {
-      const some = ranges.slice(at, at + most).flatMap((range) => [range.clock, range.end - range.clock])
-      deleted.push({ client, bytes: uints([client, some.length / 2, ...some]) })
+    for (let at = 0; at < ranges.length; at += maxRanges) {
+      const numbers = ranges.slice(at, at + maxRanges).flatMap((range) => [range.clock, range.end - range.clock])
+      deleted.push({ client, bytes: uints([client, numbers.length / 2, ...numbers]) })
     }
   }
   return [
-    ...runsOf(written, maxBytes, false).map((run) => joined([uints([run.length]), ...run.map(bytesOf), noDeletions])),
-    ...runsOf(deleted, maxBytes, false).map((run) => joined([uints([0, run.length]), ...run.map(bytesOf)])),
+    ...runsOf(written, maxBytes, false).map((run) =>
+      concatBytes([uints([run.length]), ...run.map(bytesOf), noDeletions]),
+    ),
+    ...runsOf(deleted, maxBytes, false).map((run) => concatBytes([uints([0, run.length]), ...run.map(bytesOf)])),
   ]
 }
 
@@ -527,7 +543,7 @@ interface Piece extends Part {
   readonly clock: number
 }
 
-function cutStruct(struct: Struct, bytes: Uint8Array, maxBytes: number): Piece[] {
+function splitStruct(struct: Struct, bytes: Uint8Array, maxBytes: number): Piece[] {
   const { client, clock, kind, start, text, right } = struct
   const whole = bytes.subarray(start, struct.end)
   if (kind !== structKind.string || whole.length <= maxBytes) return [{ client, clock, bytes: whole }]
@@ -541,15 +557,15 @@ function cutStruct(struct: Struct, bytes: Uint8Array, maxBytes: number): Piece[]
     const head =
       at === 0
         ? whole.subarray(0, whole.length - textBytes - uints([textBytes]).length)
-        : joined([Uint8Array.of(info), uints(neighbours.flatMap((id) => [id.client, id.clock]))])
+        : concatBytes([Uint8Array.of(info), uints(neighbours.flatMap((id) => [id.client, id.clock]))])
     const part = utf8(text.slice(at, stop))
-    pieces.push({ client, clock: clock + at, bytes: joined([head, uints([part.length]), part]) })
+    pieces.push({ client, clock: clock + at, bytes: concatBytes([head, uints([part.length]), part]) })
     at = stop
   }
   return pieces
 }
 
-/** Whether this position is inside a character of two units. */
+/** Reports whether this position is inside a surrogate pair. */
 export function splitsPair(text: string, at: number): boolean {
   return (text.charCodeAt(at) & 0xfc00) === 0xdc00 && (text.charCodeAt(at - 1) & 0xfc00) === 0xd800
 }

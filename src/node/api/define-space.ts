@@ -1,8 +1,8 @@
 /**
- * The definition of a space by its owner: schemas and rules. A schema describes the values of entries, in any library
- * that supports Standard Schema (zod, valibot, arktype). It types the handles and rejects local writes that violate it.
- * It never rejects writes from other nodes, because the replica would then differ from the others forever. Rules raise
- * conflicts that merging cannot settle.
+ * Space definitions: schemas and conflict rules. A schema describes entry values, using any library that supports
+ * Standard Schema (zod, valibot, arktype). It types the handles and rejects local writes that violate it. It never
+ * rejects writes from other nodes, because the replica would then diverge permanently. Rules raise conflicts that
+ * merging cannot resolve.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { SkeinError } from '../../base/errors.ts'
@@ -17,56 +17,59 @@ export interface SpaceDefinition<Schemas extends SpaceSchemas = SpaceSchemas> {
   readonly rules?: RuleSet
 }
 
-/** Rules for a space, and the workflow for the conflicts that they find. The highest version applies in the whole fleet. */
-interface Ruled extends WorkflowDeclaration {
+/**
+ * The rules of a space, and the escalation policy for the conflicts that they detect. The highest version applies
+ * fleet-wide.
+ */
+interface RuleOptions extends WorkflowDeclaration {
   readonly rules?: readonly RuleDeclaration[]
-  /** From 1 on. Raise it with each change of the rules. */
+  /** Starts at 1. Increment it whenever the rules change. */
   readonly version?: number
 }
 
 /** `schema` is one schema for the space's records, or an object with schemas by type. */
 export function defineSpace<Schema extends AnySchema>(
-  definition: { readonly schema: Schema } & Ruled,
+  definition: { readonly schema: Schema } & RuleOptions,
 ): SpaceDefinition<{ readonly record: Schema }>
 export function defineSpace<Schemas extends SpaceSchemas>(
-  definition: { readonly schema: Schemas } & Ruled,
+  definition: { readonly schema: Schemas } & RuleOptions,
 ): SpaceDefinition<Schemas>
-export function defineSpace(definition: Ruled & { readonly schema?: undefined }): SpaceDefinition
+export function defineSpace(definition: RuleOptions & { readonly schema?: undefined }): SpaceDefinition
 export function defineSpace(
-  definition: { readonly schema?: AnySchema | SpaceSchemas | undefined } & Ruled,
+  definition: { readonly schema?: AnySchema | SpaceSchemas | undefined } & RuleOptions,
 ): SpaceDefinition {
-  const known = ['schema', 'rules', 'version', 'people', 'due', 'policies'] as const
-  const { schema, rules, version, people, due, policies } = checkOptions(definition, known)
+  const allowed = ['schema', 'rules', 'version', 'people', 'due', 'policies'] as const
+  const { schema, rules, version, people, due, policies } = checkOptions(definition, allowed)
   for (const [name, value] of Object.entries({ version, people, due, policies })) {
     if (rules !== undefined || value === undefined) continue
     throw new SkeinError('invalid_argument', `${name}: it needs rules`)
   }
-  const beside = { ...(people && { people }), ...(due && { due }), ...(policies && { policies }) }
-  const declared = rules === undefined ? {} : { rules: declareRules(rules, version, beside) }
-  return schema === undefined ? declared : { schema: checked(schema), ...declared }
+  const policy = { ...(people && { people }), ...(due && { due }), ...(policies && { policies }) }
+  const declared = rules === undefined ? {} : { rules: declareRules(rules, version, policy) }
+  return schema === undefined ? declared : { schema: normalizeSchemas(schema), ...declared }
 }
 
-/** Catches untyped programs that pass the argument of `defineSpace` directly. */
+/** Rejects definitions from untyped callers that pass the argument of `defineSpace` instead of its result. */
 export function checkDefinition(definition: SpaceDefinition): void {
-  const isMade =
+  const isValid =
     typeof definition === 'object' &&
     definition !== null &&
     !isSchema(definition.schema) &&
     !Array.isArray(definition.rules) &&
     Object.keys(definition).every((name) => name === 'schema' || name === 'rules')
-  if (!isMade) throw new SkeinError('invalid_argument', 'the definition of a space must come from defineSpace')
+  if (!isValid) throw new SkeinError('invalid_argument', 'the definition of a space must come from defineSpace')
 }
 
-function checked(schema: AnySchema | SpaceSchemas): SpaceSchemas {
+function normalizeSchemas(schema: AnySchema | SpaceSchemas): SpaceSchemas {
   const schemas = isSchema(schema) ? { record: schema } : schema
-  for (const [type, one] of Object.entries(schemas)) {
+  for (const [type, candidate] of Object.entries(schemas)) {
     if (!(type in elementwise)) {
       throw new SkeinError(
         'invalid_argument',
         `schema: ${type} cannot have one; record, register, set, log and list can`,
       )
     }
-    if (!isSchema(one)) throw new SkeinError('invalid_argument', `schema: ${type} is not a Standard Schema`)
+    if (!isSchema(candidate)) throw new SkeinError('invalid_argument', `schema: ${type} is not a Standard Schema`)
   }
   return schemas
 }
@@ -85,8 +88,8 @@ function isSchema(value: unknown): value is AnySchema {
 }
 
 /**
- * Throws `schema_violation` with the path if the resulting value, or a written element, violates the schema. `before`
- * returns the existing value, if there is one: problems that it already has do not fail the write.
+ * Throws `schema_violation`, with the path, if the resulting value or a written element violates the schema. `before`
+ * returns the existing value, if any; violations that it already has do not fail the write.
  */
 export function checkSchema(
   schemas: SpaceSchemas,
@@ -98,18 +101,18 @@ export function checkSchema(
   const schema = schemas[type as keyof SpaceSchemas]
   if (schema === undefined) return
   if (elementwise[type] === true && Array.isArray(value)) {
-    for (const [at, element] of value.entries()) refuseAny(key, issuesOf(schema, element, [at]))
+    for (const [at, element] of value.entries()) throwOnIssues(key, issuesOf(schema, element, [at]))
     return
   }
   const issues = issuesOf(schema, value)
-  if (issues.length === 0 || before === undefined) return refuseAny(key, issues)
-  const there = before()
-  const old = issuesOf(schema, there)
+  if (issues.length === 0 || before === undefined) return throwOnIssues(key, issues)
+  const existing = before()
+  const old = issuesOf(schema, existing)
   // An issue without a path, such as an unknown field, concerns the whole record, so there is no part to compare.
   const isOld = ({ path, message }: Issue): boolean =>
-    (path.length === 0 || isDeepStrictEqual(partAt(value, path), partAt(there, path))) &&
-    old.some((one) => one.message === message && isDeepStrictEqual(one.path, path))
-  refuseAny(
+    (path.length === 0 || isDeepStrictEqual(partAt(value, path), partAt(existing, path))) &&
+    old.some((oldIssue) => oldIssue.message === message && isDeepStrictEqual(oldIssue.path, path))
+  throwOnIssues(
     key,
     issues.filter((issue) => !isOld(issue)),
   )
@@ -138,7 +141,7 @@ function issuesOf(schema: AnySchema, value: unknown, prefix: readonly PropertyKe
   }))
 }
 
-function refuseAny(key: string, issues: readonly Issue[]): void {
+function throwOnIssues(key: string, issues: readonly Issue[]): void {
   const [first] = issues
   if (first === undefined) return
   const where = first.path.length === 0 ? key : `${key}: ${first.path.join('.')}`

@@ -1,11 +1,11 @@
-/** The handles of a node in this process, which answer at once. */
+/** Handles for an embedded node. Their reads are synchronous. */
 import type { Arguments } from '../../crdt/types/arguments.ts'
 import type { Value } from '../../base/value.ts'
 import { written, type Cells, type CrdtType } from '../../crdt/type.ts'
 import { budget, type BudgetState } from '../../crdt/types/budget.ts'
 import { automergeDoc, doc } from '../../crdt/types/doc.ts'
 import { log } from '../../crdt/types/log.ts'
-import { typeCalled, type TypeName } from '../../crdt/types/all-types.ts'
+import { requireType, type TypeName } from '../../crdt/types/all-types.ts'
 import { stateAsUpdate, text, ydoc } from '../../crdt/types/text.ts'
 import { summarizeCells } from '../../crdt/entry-summary.ts'
 import { versionOf } from '../../crdt/version.ts'
@@ -15,8 +15,8 @@ import type { SpaceSchemas } from '../../crdt/handles/schemas.ts'
 import { checkKey, invalidOption } from '../../crdt/handles/settings.ts'
 import { steadyMs } from '../tasks/host-clock.ts'
 import type { Watch } from '../watch/watch.ts'
-import { presentState } from './budget-periods.ts'
-import { newestOf, shown, siblingsOf } from './entry-read.ts'
+import { currentPeriodState } from './budget-periods.ts'
+import { newestOf, requireReadable, siblingsOf } from './entry-read.ts'
 import type { Receipt } from './receipt.ts'
 
 export interface RegisterHandle<T = Value> extends shared.AnyRegister<Embedded, T> {}
@@ -32,7 +32,7 @@ export interface BudgetHandle extends shared.AnyBudget<Embedded> {}
 export class TextHandle extends shared.AnyText<Embedded> {
   declare protected readonly access: EntryAccess
 
-  /** The document as a Yjs update: everything, or only what a client with this state vector lacks. */
+  /** Encodes the document as a Yjs update: all of it, or only what is missing from `stateVector`. */
   asUpdate(stateVector?: Uint8Array): Uint8Array {
     return stateAsUpdate(this.access.cells(this.key, text), stateVector)
   }
@@ -52,7 +52,7 @@ export class DocHandle<T = Value> extends shared.AnyDoc<Embedded, T> {
   }
 }
 
-/** The answers of a node in this process. */
+/** The result types of an embedded node's handles. */
 interface Embedded {
   readonly of: unknown
   readonly read: this['of']
@@ -82,9 +82,9 @@ export abstract class EntryAccess implements Access<Embedded> {
   abstract nowMs(): number
 
   read(key: string, name: TypeName): Read<unknown> {
-    const type = typeCalled(name)
+    const type = requireType(name)
     const cells = this.cells(key, type)
-    const { value: own, concurrent } = shown(type.read(cells), name, key)
+    const { value: own, concurrent } = requireReadable(type.read(cells), name, key)
     const value = name === 'budget' ? this.present(own as BudgetState, key) : own
     const { last, heads, digest } = summarizeCells(type.id, cells)
     const by = last && written(last, undefined)
@@ -99,9 +99,9 @@ export abstract class EntryAccess implements Access<Embedded> {
     }
   }
 
-  /** The present period of a budget that refills. */
+  /** Returns the current period's state of a refilling budget. */
   present(state: BudgetState, key: string): BudgetState {
-    return presentState(state, key, (at) => this.cells(at, budget), this.nowMs())
+    return currentPeriodState(state, key, (at) => this.cells(at, budget), this.nowMs())
   }
 
   newest(key: string, count: number): readonly unknown[] {
@@ -109,7 +109,7 @@ export abstract class EntryAccess implements Access<Embedded> {
   }
 
   siblings(key: string, type: string): CellSibling[] {
-    return siblingsOf(this.cells(key, typeCalled(type)))
+    return siblingsOf(this.cells(key, requireType(type)))
   }
 
   /** Ids of open conflicts that involve the entry. An empty object if there are none. */
@@ -118,15 +118,15 @@ export abstract class EntryAccess implements Access<Embedded> {
   }
 
   history(_key: string): Promise<readonly HistoryItem[]> {
-    throw notHere('history')
+    throw unsupportedInTransaction('history')
   }
 
   watchKey(_key: string, _options: WatchOptions): Watch {
-    throw notHere('watch')
+    throw unsupportedInTransaction('watch')
   }
 
   checkWaiting(call: string): void {
-    throw notHere(call)
+    throw unsupportedInTransaction(call)
   }
 
   steadyMs(): number {
@@ -142,8 +142,8 @@ export abstract class EntryAccess implements Access<Embedded> {
   }
 }
 
-function notHere(what: string): Error {
-  return invalidOption(`${what} is not possible in a transaction`)
+function unsupportedInTransaction(operation: string): Error {
+  return invalidOption(`${operation} is not possible in a transaction`)
 }
 
 export class NodeHandles<Schemas extends SpaceSchemas> extends shared.Handles<Schemas, Embedded> {

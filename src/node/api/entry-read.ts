@@ -1,9 +1,9 @@
 /**
- * Reading an entry without naming its type, and the version of what was read.
+ * Reads an entry without specifying its type, and computes entry versions.
  *
- * A version is `dots~digest`. The dots are the newest of each origin with a live sibling: what the reader has seen. They do not
- * identify a state, because removing an element or field may leave them unchanged. So a digest of all live siblings follows.
- * Two versions of an entry are the same state exactly if their digests are equal.
+ * A version is `dots~digest`. The dots are the newest of each origin with a live sibling, and describe what the reader
+ * has seen. They do not identify a state, because removing an element or field may leave them unchanged, so a digest of
+ * all live siblings follows. Two versions of an entry denote the same state if and only if their digests are equal.
  */
 import { SkeinError, type ErrorCode } from '../../base/errors.ts'
 import { decodeValue } from '../../base/msgpack.ts'
@@ -22,20 +22,20 @@ export interface EntryRead {
   readonly value: unknown
   /** Concurrent writes that `value` does not show, the most recent first. */
   readonly concurrent: readonly Written<unknown>[]
-  /** Of a document that people wrote in an editor: texts under other names, which `value` leaves out. */
+  /** For a document written in an editor: the texts of other roots, which `value` omits. */
   readonly roots?: Readonly<Record<string, string>>
   /** Ids of open conflicts that involve the entry; absent if there are none. */
   readonly conflicts?: readonly string[]
-  /** In a listing: why this node cannot show the value, which is then undefined. */
+  /** In a listing: why this node cannot read the value, which is then undefined. */
   readonly failure?: ErrorCode
   readonly by: { readonly agent: string; readonly at: number }
   readonly version: string
 }
 
 /**
- * Reads an entry as the `wanted` type. The default is the live type with the highest number. Undefined if the entry
- * does not exist or has no known type. `newest`: at most this many of the last items. Throws if this node cannot show
- * the value, except in a listing.
+ * Reads an entry as the `wanted` type, by default the live type with the highest id. Returns undefined if the entry
+ * does not exist or has no known type. `newest` limits the result to that many of the latest items. Throws if this node
+ * cannot read the value, except in a listing.
  */
 export function readEntry(
   entry: Entry,
@@ -54,7 +54,7 @@ export function readEntry(
   return {
     key: entry.key,
     type: type.name,
-    ...(isListed ? listedValue(reading) : { value: shown(reading, type.name, entry.key).value }),
+    ...(isListed ? listedValue(reading) : { value: requireReadable(reading, type.name, entry.key).value }),
     concurrent: reading.concurrent,
     ...(!isListed && reading.roots !== undefined && { roots: reading.roots }),
     ...stamp,
@@ -66,7 +66,7 @@ export function readEntry(
  * of that type.
  */
 export function stampOf(entry: Entry, type: TypeId): Pick<EntryRead, 'by' | 'version'> | undefined {
-  const { live, last } = liveOf(entry, type)
+  const { live, last } = summarizeEntry(entry, type)
   if (last === undefined) return undefined
   return {
     by: { agent: last.agent, at: written(last, undefined).at },
@@ -74,15 +74,15 @@ export function stampOf(entry: Entry, type: TypeId): Pick<EntryRead, 'by' | 'ver
   }
 }
 
-/** Throws if this node cannot show the value of an entry. */
-export function shown<T>(reading: Reading<T>, type: string, key: string): Reading<T> {
+/** Returns the reading, or throws if this node could not read the entry's value. */
+export function requireReadable<T>(reading: Reading<T>, type: string, key: string): Reading<T> {
   const { failure } = reading
   if (failure === undefined) return reading
   const message = `${type} ${JSON.stringify(key)}: ${failure.message}`
   throw new SkeinError(failure.code, message, { ...failure.details, key }, failure.cause)
 }
 
-/** The value in a listing. A value that cannot be shown does not end the listing. */
+/** Returns the value for a listing, where an unreadable value is reported instead of thrown. */
 export function listedValue({ value, failure }: Reading<unknown>): Pick<EntryRead, 'value' | 'failure'> {
   return failure === undefined ? { value } : { value: undefined, failure: failure.code }
 }
@@ -99,15 +99,15 @@ export function newestOf(type: CrdtType, cells: Cells, count: number): unknown {
   return type.newest(cells, count)
 }
 
-/** Would `readEntry` return something? */
-export function isThere(entry: Entry, wanted?: TypeId): boolean {
+/** Reports whether `readEntry` would return a result. */
+export function entryExists(entry: Entry, wanted?: TypeId): boolean {
   const type = wanted ?? entry.types().at(-1) ?? 0
   return typeOf(type) !== undefined && entry.types().includes(type)
 }
 
 /** The current version of an entry. An entry that does not exist has a version too. */
 export function entryVersion(entry: Entry): string {
-  const { live } = liveOf(entry, 0)
+  const { live } = summarizeEntry(entry, 0)
   return `${versionOf(live.heads)}~${live.digest}`
 }
 
@@ -122,13 +122,16 @@ export function siblingsOf(cells: Pick<Cells, 'all'>): CellSibling[] {
   return all
 }
 
-/** `live` covers all types of the entry, `last` only the type `shown`. */
-function liveOf(entry: Entry, shown: TypeId): { readonly live: Latest; readonly last: Sibling | undefined } {
+/** Summarizes an entry's live siblings. `live` covers all its types, `last` only `visibleType`. */
+function summarizeEntry(
+  entry: Entry,
+  visibleType: TypeId,
+): { readonly live: Latest; readonly last: Sibling | undefined } {
   const live = new Latest()
   let last: Sibling | undefined
   for (const type of entry.types()) {
     const ofType = summarizeCells(type, entry.cells(type))
-    if (type === shown) last = ofType.last
+    if (type === visibleType) last = ofType.last
     live.join(ofType)
   }
   return { live, last }

@@ -6,68 +6,71 @@ import { decodeDelta } from '../../crdt/delta.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import type { HistoryItem } from '../../crdt/handles/access.ts'
 import type { Space } from '../../replica/space.ts'
-import { Past, mentioning, type Passed } from '../watch/past.ts'
+import { LogMergeReader, keyPrefilter, type LoggedDelta } from '../watch/past.ts'
 
-/** A part of a history: at most `most` items after a given one. */
-export interface HistoryPart {
+/** Selects a page of a history: at most `most` items after a given one. */
+export interface HistoryPageOptions {
   readonly after?: Pick<HistoryItem, 'dot' | 'at'> | undefined
   readonly most?: number
-  /** The part ends once its deltas have this many bytes. */
+  /** The page ends once its deltas reach this many bytes. */
   readonly mostBytes?: number
-  /** The caller on whose behalf the log is read: see `CommonTurn`. */
+  /** The caller on whose behalf the log is read, for fair scheduling. */
   readonly caller?: string
 }
 
 export interface HistoryPage {
   readonly items: readonly HistoryItem[]
-  /** The part ended at its byte limit, and there may be more. */
+  /** Whether the page ended at its byte limit, so that there may be more. */
   readonly isCut: boolean
 }
 
-/** The deltas that may be about an entry, in the order in which they were applied here. */
-export async function* passedAbout(
+/** Yields the deltas that may affect an entry, in local apply order. */
+export async function* deltasMentioning(
   space: Space,
   key: string,
   mayRead: () => Promise<void>,
   from: number = 0,
-): AsyncGenerator<Passed, void, void> {
-  const isWorthReading = mentioning(key)
+): AsyncGenerator<LoggedDelta, void, void> {
+  const isWorthReading = keyPrefilter(key)
   await mayRead()
-  const past = new Past(space.logs.values(), from, space.history.places)
+  const past = new LogMergeReader(space.logs.values(), from, space.history.places)
   for (;;) {
     if (past.isSliceRead()) await mayRead()
-    const passed = past.take()
-    if (passed === undefined) return
-    if (isWorthReading(passed.body)) yield passed
+    const delta = past.take()
+    if (delta === undefined) return
+    if (isWorthReading(delta.body)) yield delta
   }
 }
 
-/** Reads the log in slices, only as far as necessary, and waits for permission before each slice. */
+/**
+ * Returns a page of an entry's history. Reads the log in slices, only as far as necessary, and awaits `mayRead` before
+ * each.
+ */
 export async function historyOf(
   space: Space,
   key: string,
   mayRead: () => Promise<void>,
-  { after, most = Infinity, mostBytes = Infinity }: HistoryPart = {},
+  { after, most = Infinity, mostBytes: maxBytes = Infinity }: HistoryPageOptions = {},
 ): Promise<HistoryPage> {
   const items: HistoryItem[] = []
   // If the log was pruned up to the item `after`, start with the oldest delta that is left.
   const from = after && space.logs.get(after.dot.origin)?.remains(after.dot.seq)?.place
   let sizeBytes = 0
   let isCut = false
-  for await (const passed of passedAbout(space, key, mayRead, from)) {
-    const item = itemOf(passed, key)
+  for await (const delta of deltasMentioning(space, key, mayRead, from)) {
+    const item = itemOf(delta, key)
     if (item === undefined || (from === undefined && after !== undefined && item.at <= after.at)) continue
     items.push(item)
-    // The part ends with the first item after the limit was reached.
-    isCut = sizeBytes >= mostBytes
-    sizeBytes += passed.body.length
+    // The page ends with the first item after the limit was reached.
+    isCut = sizeBytes >= maxBytes
+    sizeBytes += delta.body.length
     if (isCut || items.length >= most) break
   }
   return { items, isCut }
 }
 
 /** The changes that a delta made to an entry. */
-function itemOf({ origin, seq, body, isPurged }: Passed, key: string): HistoryItem | undefined {
+function itemOf({ origin, seq, body, isPurged }: LoggedDelta, key: string): HistoryItem | undefined {
   const delta = decodeDelta(origin, seq, body)
   const writes = delta.writes.filter((write) => write.key === key)
   const cleared = delta.clears.some((clear) => clear.key === key)

@@ -3,7 +3,7 @@
  * at once and never stored. A slow reader gets the latest value of each agent, not every change.
  */
 import { SkeinError } from '../../base/errors.ts'
-import { usualLeaseMs } from '../../base/lease.ts'
+import { defaultLeaseMs } from '../../base/lease.ts'
 import { limits } from '../../base/limits.ts'
 import { checkOptions } from '../../base/options.ts'
 import { decodeValue, encodeValue } from '../../base/msgpack.ts'
@@ -44,7 +44,7 @@ export interface PresenceWatchOptions {
   readonly signal?: AbortSignal
 }
 
-type Changed = Exclude<PresenceOutput, { readonly kind: 'send' }>
+type PresenceChange = Exclude<PresenceOutput, { readonly kind: 'send' }>
 
 /** Presence in all spaces of a node. */
 export class NodePresence {
@@ -56,7 +56,7 @@ export class NodePresence {
   }
 
   /** Publishes a value. Without a value, the agent is no longer present. */
-  show(space: Space, agent: string, value: Value | undefined, ttlMs: number = usualLeaseMs): void {
+  show(space: Space, agent: string, value: Value | undefined, ttlMs: number = defaultLeaseMs): void {
     const { machine, network } = this.#node
     this.#node.readable()
     if (!(Number.isSafeInteger(ttlMs) && ttlMs >= 1 && ttlMs <= limits.presenceMs)) {
@@ -66,8 +66,8 @@ export class NodePresence {
     }
     const bytes = value === undefined ? new Uint8Array(0) : encodeValue(value)
     if (bytes.length > limits.presenceBytes) {
-      const what = `the presence value has ${bytes.length} bytes, over the limit of ${limits.presenceBytes}`
-      throw new SkeinError('too_large', what, { sizeBytes: bytes.length, limit: limits.presenceBytes })
+      const message = `the presence value has ${bytes.length} bytes, over the limit of ${limits.presenceBytes}`
+      throw new SkeinError('too_large', message, { sizeBytes: bytes.length, limit: limits.presenceBytes })
     }
     if (!machine.presence.hasRoom(space.id, agent, bytes.length)) {
       throw new SkeinError(
@@ -91,7 +91,7 @@ export class NodePresence {
   }
 
   /** @internal Called with each change from the machine. */
-  changed(change: Changed): void {
+  changed(change: PresenceChange): void {
     for (const watch of this.#watches) if (watch.space === change.space) watch.changed(change)
   }
 
@@ -101,15 +101,15 @@ export class NodePresence {
   }
 }
 
-/** Watches from its creation. Leaving a `for await` loop ends it. */
+/** A stream of presence events, starting at its creation. Leaving a `for await` loop closes it. */
 export class PresenceWatch extends EventReader<PresenceEvent> {
   /** @internal */
   readonly space: SpaceId
   readonly #list: () => PresentAgent[]
   readonly #all: Set<PresenceWatch>
   /** The latest change of each agent that the reader has not seen. */
-  readonly #changes = new Map<string, Changed>()
-  #hasAll = false
+  readonly #changes = new Map<string, PresenceChange>()
+  #hasSentFullList = false
 
   constructor(space: SpaceId, list: () => PresentAgent[], all: Set<PresenceWatch>, signal: AbortSignal | undefined) {
     super(signal)
@@ -120,19 +120,19 @@ export class PresenceWatch extends EventReader<PresenceEvent> {
   }
 
   /** @internal */
-  changed(change: Changed): void {
+  changed(change: PresenceChange): void {
     const name = `${change.agent}\u0000${change.node}`
     this.#changes.delete(name)
     this.#changes.set(name, change)
     // After too many changes, send the whole list again instead of each change.
-    if (this.#changes.size > limits.watchBuffer) this.#hasAll = false
-    if (!this.#hasAll) this.#changes.clear()
+    if (this.#changes.size > limits.watchBuffer) this.#hasSentFullList = false
+    if (!this.#hasSentFullList) this.#changes.clear()
     this.wake()
   }
 
   protected override take(): PresenceEvent | undefined {
-    if (!this.#hasAll && !this.isOver) {
-      this.#hasAll = true
+    if (!this.#hasSentFullList && !this.isOver) {
+      this.#hasSentFullList = true
       return { kind: 'all', present: this.#list() }
     }
     const [first] = this.#changes
@@ -180,8 +180,8 @@ export class SpacePresence {
 
   /** Publishes a value and renews it until the signal is aborted, then clears it. */
   keep(value: Value, options: KeepOptions): Promise<void> {
-    const shown = { set: async (ttlMs: number) => this.set(value, { ttlMs }), clear: async () => this.clear() }
-    return keepPresent(shown, options)
+    const presence = { set: async (ttlMs: number) => this.set(value, { ttlMs }), clear: async () => this.clear() }
+    return keepPresent(presence, options)
   }
 
   /** All agents that are present, sorted by agent and then by node. */

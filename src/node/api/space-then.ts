@@ -1,6 +1,7 @@
 /**
- * A whole space as it was at an earlier time. It goes back from the present: only entries that changed since then are rebuilt,
- * from the values that the later changes replaced. So it costs what was written since, however large the space is.
+ * Point-in-time reads of a whole space. The space is rewound from its current state: only entries that changed after
+ * the target time are rebuilt, from the values that those changes superseded. The cost is proportional to the writes
+ * since then, not to the size of the space.
  */
 import { SkeinError } from '../../base/errors.ts'
 import { cellKey } from '../../crdt/change.ts'
@@ -16,92 +17,95 @@ import { noCells } from '../../replica/adoption.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import type { OriginLog } from '../../replica/log.ts'
 import type { Space } from '../../replica/space.ts'
-import { Past } from '../watch/past.ts'
+import { LogMergeReader } from '../watch/past.ts'
 
 /**
- * How far the log is searched for what a writer had seen. Behind a longer cut, a value that was gone may be shown again. Guesses:
- * a night, and some milliseconds.
+ * Limits, in time and in deltas, on searching the log for what a writer had seen. After a longer partition, a value
+ * that was already removed may reappear. Untuned: one night, and a few milliseconds of work.
  */
-const cutMs = 12 * 3_600_000
-const mostSearched = 1_000
-/** Decoded deltas that are kept while entries are rebuilt. A guess. */
-const mostDeltas = 1_000
+const maxPartitionMs = 12 * 3_600_000
+const maxSearchedDeltas = 1_000
+/** Maximum decoded deltas cached while entries are rebuilt. Untuned. */
+const maxCachedDeltas = 1_000
 
-/** Waits if others need the event loop. */
+/** Yields the event loop if other work needs it. */
 export type TurnPause = () => Promise<void> | undefined
 
 /**
- * Changes a private copy of the space, which nobody else uses, to what it was. Returns the keys of entries that are left out, because the log
- * does not tell any more what they were. Throws `history_pruned` if the log begins later.
+ * Rewinds a private copy of a space to its state at `atMs`. Returns the keys of entries that are omitted because the
+ * log no longer determines their state. Throws `history_pruned` if the log does not reach back that far.
  */
 export async function rewindTo(space: Space, atMs: number, pause: TurnPause): Promise<ReadonlySet<string>> {
   const logs = [...space.logs.values()]
   const since = Math.max(0, ...logs.filter(({ floor }) => floor > 1).map((log) => completeSince(log, atMs)))
   if (since > atMs) {
-    const what = `the log of space ${space.name} does not reach back to ${new Date(atMs).toISOString()}`
-    throw new SkeinError('history_pruned', what, { space: space.name, since })
+    const message = `the log of space ${space.name} does not reach back to ${new Date(atMs).toISOString()}`
+    throw new SkeinError('history_pruned', message, { space: space.name, since })
   }
-  const after = Math.min(...logs.map((log) => placeAfter(log, atMs)))
+  const after = Math.min(...logs.map((log) => localSeqAfter(log, atMs)))
   if (after === Infinity) return new Set()
   const view = ruleView(space)
-  const from = Math.min(after, placeUnseen(space, view, atMs)) - 1
-  const changed = new Map<string, EntryThen>()
-  const entryOf = (key: string): EntryThen => {
-    const entry = changed.get(key) ?? new EntryThen(atMs, space, view)
+  const from = Math.min(after, localSeqOfUnseen(space, view, atMs)) - 1
+  const changed = new Map<string, EntryAsOf>()
+  const entryOf = (key: string): EntryAsOf => {
+    const entry = changed.get(key) ?? new EntryAsOf(atMs, space, view)
     changed.set(key, entry)
     return entry
   }
-  /** The later changes of these do not name everything that they removed. */
-  const unnamed = new Set<string>()
-  const later = new Set<string>()
-  await pass(space, from, pause, (delta) => {
+  /** Keys with a later clear, which does not list the values that it removed. */
+  const clearedLater = new Set<string>()
+  const changedLater = new Set<string>()
+  await replay(space, from, pause, (delta) => {
     const ms = timeToMs(delta.time)
     for (const clear of delta.clears) {
       entryOf(clear.key).clear(clear, delta)
-      if (ms > atMs) unnamed.add(clear.key)
+      if (ms > atMs) clearedLater.add(clear.key)
     }
     for (const write of delta.writes) {
       entryOf(write.key).write(write, delta)
-      if (ms > atMs) later.add(write.key)
+      if (ms > atMs) changedLater.add(write.key)
     }
   })
-  for (const key of unnamed) {
+  for (const key of clearedLater) {
     changed.delete(key)
-    later.add(key)
+    changedLater.add(key)
   }
-  if (unnamed.size > 0) {
-    await pass(space, 0, pause, (delta) => {
-      for (const clear of delta.clears) if (unnamed.has(clear.key)) entryOf(clear.key).clear(clear, delta)
-      for (const write of delta.writes) if (unnamed.has(write.key)) entryOf(write.key).write(write, delta)
+  if (clearedLater.size > 0) {
+    await replay(space, 0, pause, (delta) => {
+      for (const clear of delta.clears) if (clearedLater.has(clear.key)) entryOf(clear.key).clear(clear, delta)
+      for (const write of delta.writes) if (clearedLater.has(write.key)) entryOf(write.key).write(write, delta)
     })
   }
-  const find = finderIn(space)
-  const isWhole = logs.every(({ floor }) => floor === 1)
-  const lost = new Set<string>()
-  for (const key of later) {
+  const find = valueFinder(space)
+  const isLogComplete = logs.every(({ floor }) => floor === 1)
+  const omitted = new Set<string>()
+  for (const key of changedLater) {
     await pause()
-    const then = entryOf(key)
-    const now = space.entry(key)
-    if (!unnamed.has(key)) then.recall((place) => find(place, key))
-    then.add(now)
-    const isKnown = then.isCertain(isWhole)
-    if (!isKnown) lost.add(key)
-    space.mergeEntry(now, isKnown ? then.cells : noCells, (_now, cells) => cells)
+    const past = entryOf(key)
+    const current = space.entry(key)
+    if (!clearedLater.has(key)) past.recall((ref) => find(ref, key))
+    past.add(current)
+    const isKnown = past.isCertain(isLogComplete)
+    if (!isKnown) omitted.add(key)
+    space.mergeEntry(current, isKnown ? past.cells : noCells, (_now, cells) => cells)
   }
-  return lost
+  return omitted
 }
 
-/** The place before which the log has nothing that is newer. Only exact to a segment, which is enough. */
-function placeAfter(log: OriginLog, atMs: number): number {
+/**
+ * Returns a local sequence number before which the log has nothing newer than `atMs`. Segment granularity is
+ * sufficient.
+ */
+function localSeqAfter(log: OriginLog, atMs: number): number {
   const segment = log.segments.find(({ time }) => timeToMs(time) > atMs)
   return segment === undefined ? Infinity : (log.remains(Math.max(segment.first, log.floor))?.place ?? 1)
 }
 
 /**
- * The place from which on the log has all changes of then that a later writer had not seen. Such a writer may replace a value that
- * was gone already.
+ * Returns the local sequence number from which the log contains every change up to `atMs` that a later writer had not
+ * seen. Such a writer may supersede a value that had already been removed.
  */
-function placeUnseen(space: Space, view: SpaceView, atMs: number): number {
+function localSeqOfUnseen(space: Space, view: SpaceView, atMs: number): number {
   const msOf = (origin: OriginId, seq: number): number => timeToMs(view.delta({ origin, seq })?.time ?? 0)
   const logs = [...space.logs.values()].map((log) => {
     const segment = log.segments.find(({ time }) => timeToMs(time) > atMs)
@@ -109,46 +113,50 @@ function placeUnseen(space: Space, view: SpaceView, atMs: number): number {
     while (next <= log.seq && msOf(log.origin, next) <= atMs) next++
     return { log, origin: log.origin, next }
   })
-  const recent = logs.filter(({ log, origin, next }) => next > log.floor && msOf(origin, next - 1) > atMs - cutMs)
-  let place = Infinity
+  const recent = logs.filter(
+    ({ log, origin, next }) => next > log.floor && msOf(origin, next - 1) > atMs - maxPartitionMs,
+  )
+  let localSeq = Infinity
   for (const { log, origin, next } of logs) {
     if (next > log.seq) continue
-    const others = new Map(recent.filter((one) => one.origin !== origin).map((one) => [one.origin, one]))
+    const others = new Map(recent.filter((state) => state.origin !== origin).map((state) => [state.origin, state]))
     let seq = next
-    for (const first = Math.max(log.floor, next - mostSearched); seq >= first && others.size > 0; seq--) {
+    for (const first = Math.max(log.floor, next - maxSearchedDeltas); seq >= first && others.size > 0; seq--) {
       const delta = view.delta({ origin, seq })
-      if (delta === undefined || timeToMs(delta.time) <= atMs - cutMs) break
+      if (delta === undefined || timeToMs(delta.time) <= atMs - maxPartitionMs) break
       for (const seen of delta.context) {
         const other = others.get(seen.origin)
         others.delete(seen.origin)
         if (other === undefined || seen.seq >= other.next - 1) continue
-        place = Math.min(place, other.log.remains(seen.seq + 1)?.place ?? 1)
+        localSeq = Math.min(localSeq, other.log.remains(seen.seq + 1)?.place ?? 1)
       }
     }
-    // Its whole log names none of their changes.
-    if (seq === 0) for (const other of others.values()) place = Math.min(place, placeAfter(other.log, atMs - cutMs))
+    // This origin's whole log references none of their changes.
+    if (seq === 0)
+      for (const other of others.values())
+        localSeq = Math.min(localSeq, localSeqAfter(other.log, atMs - maxPartitionMs))
   }
-  return place
+  return localSeq
 }
 
-/** Reads the log from a place on. */
-async function pass(space: Space, from: number, pause: TurnPause, take: (delta: Delta) => void): Promise<void> {
-  const past = new Past(space.logs.values(), from, space.history.places)
-  for (let passed = past.take(); passed !== undefined; passed = past.take()) {
-    take(decodeDelta(passed.origin, passed.seq, passed.body))
+/** Replays the log from a local sequence number. */
+async function replay(space: Space, from: number, pause: TurnPause, visit: (delta: Delta) => void): Promise<void> {
+  const past = new LogMergeReader(space.logs.values(), from, space.history.places)
+  for (let record = past.take(); record !== undefined; record = past.take()) {
+    visit(decodeDelta(record.origin, record.seq, record.body))
     await pause()
   }
 }
 
-/** Finds a value by the write that made it. Many values come from the same delta. */
-function finderIn({ logs }: Space): (place: ValuePlace, key: string) => Sibling | undefined {
-  const known = new Map<string, ReadonlyMap<string, Sibling>>()
+/** Returns a function that looks up a value by its write. Decoded deltas are cached, since many values share one. */
+function valueFinder({ logs }: Space): (ref: ValueRef, key: string) => Sibling | undefined {
+  const cache = new Map<string, ReadonlyMap<string, Sibling>>()
   return ({ dot, name: cell }, key) => {
     const name = `${dot.origin} ${dot.seq}`
-    let values = known.get(name)
+    let values = cache.get(name)
     if (values === undefined) {
-      if (known.size >= mostDeltas) known.clear()
-      known.set(name, (values = valuesOf(dot, logs.get(dot.origin)?.remains(dot.seq)?.body)))
+      if (cache.size >= maxCachedDeltas) cache.clear()
+      cache.set(name, (values = valuesOf(dot, logs.get(dot.origin)?.remains(dot.seq)?.body)))
     }
     return values.get(key + cell)
   }
@@ -164,7 +172,7 @@ function valuesOf({ origin, seq }: Dot, body: Uint8Array | undefined): ReadonlyM
   return values
 }
 
-/** From this time on, the log has all that its origin wrote. */
+/** Returns the time from which the log has everything that its origin wrote. */
 export function completeSince(log: OriginLog, atMs: number): number {
   const lastMs = timeToMs(log.time)
   // Pruned deltas are older than that.
@@ -173,25 +181,25 @@ export function completeSince(log: OriginLog, atMs: number): number {
   return first === undefined ? lastMs : timeToMs(decodeDelta(log.origin, log.floor, first.body).time)
 }
 
-/** A value, by the write that made it and its cell. */
-interface ValuePlace {
+/** Identifies a value by its write and its cell. */
+interface ValueRef {
   readonly dot: Dot
-  /** Of the cell in a replica. It begins with the type. */
+  /** The cell's key in the replica, which starts with the type. */
   readonly name: string
 }
 
-const nameOf = ({ dot: { origin, seq }, name }: ValuePlace): string => `${origin} ${seq} ${name}`
+const nameOf = ({ dot: { origin, seq }, name }: ValueRef): string => `${origin} ${seq} ${name}`
 
-class EntryThen {
+class EntryAsOf {
   readonly cells: Map<string, Siblings> = new Map()
   readonly #atMs: number
   readonly #space: Space
   readonly #view: SpaceView
-  /** Values that were overwritten before `atMs`, or since then. */
+  /** Values superseded by `atMs` (`#gone`), and values superseded after it (`#supersededLater`). */
   readonly #gone = new Set<string>()
-  readonly #lost: ValuePlace[] = []
+  readonly #supersededLater: ValueRef[] = []
   #isClearedLater = false
-  #isStillThere = false
+  #hasSurvivor = false
 
   constructor(atMs: number, space: Space, view: SpaceView) {
     this.#atMs = atMs
@@ -203,7 +211,7 @@ class EntryThen {
     const isLater = timeToMs(time) > this.#atMs
     const name = cellKey(type, path)
     for (const dot of supersedes) {
-      if (isLater) this.#lost.push({ dot, name })
+      if (isLater) this.#supersededLater.push({ dot, name })
       else this.#gone.add(nameOf({ dot, name }))
     }
     if (isLater) return
@@ -211,9 +219,12 @@ class EntryThen {
     this.#set(name, writeCell(this.#get(name), supersedes, written))
   }
 
-  /** Adds the values that later writes replaced, if only those were passed. `find` reads them from the log. */
-  recall(find: (place: ValuePlace) => Sibling | undefined): void {
-    for (const place of this.#lost) if (!this.#gone.has(nameOf(place))) this.#add(place.name, find(place))
+  /**
+   * Restores the values that later writes superseded, for when only part of the log was replayed. `find` reads them
+   * from the log.
+   */
+  recall(find: (ref: ValueRef) => Sibling | undefined): void {
+    for (const ref of this.#supersededLater) if (!this.#gone.has(nameOf(ref))) this.#add(ref.name, find(ref))
   }
 
   clear({ type, keep }: ClearEntry, delta: Delta): void {
@@ -221,31 +232,35 @@ class EntryThen {
       this.#isClearedLater = true
       return
     }
-    const isKept = (one: Sibling): boolean => hasDot(keep, one) || one.seq > sawUpTo(this.#view, delta, one.origin)
+    const isKept = (sibling: Sibling): boolean =>
+      hasDot(keep, sibling) || sibling.seq > sawUpTo(this.#view, delta, sibling.origin)
     for (const [name, siblings] of this.cells) {
       if (type === 0 || type === name.charCodeAt(0)) this.#set(name, siblings.filter(isKept))
     }
   }
 
-  /** An entry that is there now, and was written by then, was there as well, whatever the log says. */
-  add(now: StoredEntry): void {
-    for (const one of now.siblings()) if (this.#add(one.name, one)) this.#isStillThere = true
-    const isThere = ({ expires }: Sibling): boolean => expires === 0 || expires > this.#atMs
-    for (const [name, siblings] of this.cells) this.#set(name, siblings.filter(isThere))
+  /** Adds current siblings that were written by `atMs`. They existed then too, whatever the log contains. */
+  add(current: StoredEntry): void {
+    for (const sibling of current.siblings()) if (this.#add(sibling.name, sibling)) this.#hasSurvivor = true
+    const isUnexpired = ({ expires }: Sibling): boolean => expires === 0 || expires > this.#atMs
+    for (const [name, siblings] of this.cells) this.#set(name, siblings.filter(isUnexpired))
   }
 
-  /** `isWhole`: the log has all changes of the space, not only those since then. */
-  isCertain(isWhole: boolean): boolean {
+  /**
+   * Reports whether the rebuilt state is certain. `isLogComplete` means that the log has every change of the space, not
+   * only those since `atMs`.
+   */
+  isCertain(isLogComplete: boolean): boolean {
     const types = [...this.cells.keys()].map((name) => name.charCodeAt(0))
-    // The libraries of documents need all their changes, in order.
+    // The document libraries need all of their changes, in order.
     if (types.includes(text.id) || types.includes(doc.id)) return false
     const isRegister = Math.max(...types) === register.id
-    // A register has one part, and nobody has changed it since.
-    if (isRegister && this.#isStillThere) return true
-    const isPruned = ({ dot }: ValuePlace): boolean => (this.#space.logs.get(dot.origin)?.floor ?? 0) > dot.seq
-    if (this.#lost.some((one) => isPruned(one) && !this.#gone.has(nameOf(one)))) return false
-    // The entry was deleted since then, and parts of it may be older than the log.
-    return !this.#isClearedLater || isWhole || isRegister
+    // A register has a single cell, and its value has survived.
+    if (isRegister && this.#hasSurvivor) return true
+    const isPruned = ({ dot }: ValueRef): boolean => (this.#space.logs.get(dot.origin)?.floor ?? 0) > dot.seq
+    if (this.#supersededLater.some((ref) => isPruned(ref) && !this.#gone.has(nameOf(ref)))) return false
+    // If the entry was deleted later, parts of it may predate the log.
+    return !this.#isClearedLater || isLogComplete || isRegister
   }
 
   #get(name: string): Siblings {
@@ -258,10 +273,10 @@ class EntryThen {
   }
 
   /** False if the value was written later. */
-  #add(name: string, one: Sibling | undefined): boolean {
-    if (one === undefined || timeToMs(one.time) > this.#atMs) return false
-    const known = this.#get(name)
-    if (!hasDot(known, one)) this.#set(name, writeCell(known, [], one))
+  #add(name: string, sibling: Sibling | undefined): boolean {
+    if (sibling === undefined || timeToMs(sibling.time) > this.#atMs) return false
+    const siblings = this.#get(name)
+    if (!hasDot(siblings, sibling)) this.#set(name, writeCell(siblings, [], sibling))
     return true
   }
 }

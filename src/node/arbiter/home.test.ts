@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import type { Stored } from '../../tasks/fleet-arbiter.ts'
 import { arbiterSuite } from '../../../test/support/node/arbiter/arbiter.suite.ts'
 import { memoryArbiter } from '../../../test/support/node/arbiter/arbiter.test-kit.ts'
-import { homeArbiter } from './home.ts'
+import { nodeHostedArbiter } from './home.ts'
 
 const rows = new Map<string, Stored>()
 arbiterSuite('a node', () => memoryArbiter(() => rows))
@@ -11,7 +11,7 @@ arbiterSuite('a node', () => memoryArbiter(() => rows))
 test('[AR6] nobody reads a value that the disk does not have yet', async () => {
   const { promise, resolve } = Promise.withResolvers<void>()
   const stored = new Map<string, Stored>()
-  const arbiter = homeArbiter({
+  const arbiter = nodeHostedArbiter({
     get: (key) => stored.get(key),
     put: (key, value) => promise.then(() => void stored.set(key, value)),
   })

@@ -1,19 +1,22 @@
-/** An arbiter on the disk of one node, which the others ask over the links of the fleet. */
+/** A node-hosted arbiter: it is stored on one node's disk, and the other nodes call it over fleet links. */
 import type { Stored } from '../../tasks/fleet-arbiter.ts'
 import { randomUUID } from 'node:crypto'
 import type { Arbiter } from './arbiter.ts'
 
-export interface HomeRows {
+export interface ArbiterRows {
   get(key: string): Stored | undefined
-  /** Resolves when the row survives a power cut. */
+  /** Resolves when the row would survive a power failure. */
   put(key: string, stored: Stored): Promise<void>
 }
 
-export function homeArbiter(rows: HomeRows): Arbiter {
-  /** The last operation on each object. A value that is not on the disk yet must not be seen: a crash would take it back. */
+export function nodeHostedArbiter(rows: ArbiterRows): Arbiter {
+  /**
+   * The latest operation on each object. Operations are serialized so that none observes a value that is not yet
+   * durable, which a crash would roll back.
+   */
   const last = new Map<string, Promise<unknown>>()
 
-  async function inTurn<T>(key: string, run: () => Promise<T> | T): Promise<T> {
+  async function serialized<T>(key: string, run: () => Promise<T> | T): Promise<T> {
     const before = last.get(key)
     const result = (async () => {
       await before?.catch(() => undefined)
@@ -28,9 +31,9 @@ export function homeArbiter(rows: HomeRows): Arbiter {
   }
 
   return {
-    read: (key) => inTurn(key, () => rows.get(key)),
+    read: (key) => serialized(key, () => rows.get(key)),
     write: (key, value, version) =>
-      inTurn(key, async () => {
+      serialized(key, async () => {
         if (rows.get(key)?.version !== version) return undefined
         const next = randomUUID()
         await rows.put(key, { value, version: next })

@@ -1,18 +1,21 @@
-/** The address of an arbiter: `s3://bucket/prefix`, `git:origin`, `postgres://user@host/database` or `node:NAME`. It never holds a secret when it is shown. */
+/**
+ * Arbiter addresses: `s3://bucket/prefix`, `git:origin`, `postgres://user@host/database` or `node:NAME`. The displayed
+ * form never contains a secret.
+ */
 import { readFile } from 'node:fs/promises'
 import { SkeinError } from '../../base/errors.ts'
-import { placeOfBucket, storageAt, type BucketPlace, type Variables } from '../../transport/storage/place.ts'
+import { placeOfBucket, storageAt, type BucketLocation, type Variables } from '../../transport/storage/place.ts'
 import type { Arbiter } from './arbiter.ts'
 import { postgresArbiter } from './postgres.ts'
 import { storageArbiter } from './storage.ts'
 
-type ArbiterPlace =
-  | ({ readonly kind: 'bucket' } & BucketPlace)
+type ArbiterLocation =
+  | ({ readonly kind: 'bucket' } & BucketLocation)
   | { readonly kind: 'postgres'; readonly name: string; readonly url: string }
   | { readonly kind: 'node'; readonly name: string; readonly node: string }
 
-/** Throws a `TypeError` that does not repeat the text, since it may hold a password. */
-export function placeOfArbiter(text: string): ArbiterPlace {
+/** Parses an arbiter address. Throws a `TypeError` that does not quote the input, since it may contain a password. */
+export function placeOfArbiter(text: string): ArbiterLocation {
   const usage = 'it must be s3://BUCKET/PREFIX, git:REMOTE, postgres://USER@HOST/DATABASE or node:NODE'
   if (text.startsWith('node:')) {
     const node = text.slice('node:'.length)
@@ -34,16 +37,16 @@ export function hasPassword(address: string): boolean {
 
 interface ArbiterSecrets {
   readonly environment: Variables
-  /** Lines such as `AWS_ACCESS_KEY_ID=…` or `PGPASSWORD=…`. They come before those of the environment. */
+  /** A file of lines such as `AWS_ACCESS_KEY_ID=…` or `PGPASSWORD=…`, which take precedence over the environment. */
   readonly keyFile?: string | undefined
 }
 
-/** Opens storage outside of the fleet. */
+/** Opens an arbiter that is external to the fleet. */
 export function openPlace(
-  place: Exclude<ArbiterPlace, { readonly kind: 'node' }>,
+  location: Exclude<ArbiterLocation, { readonly kind: 'node' }>,
   { environment, keyFile }: ArbiterSecrets,
 ): Promise<Arbiter & Partial<AsyncDisposable>> | Arbiter {
-  /** Read for each use, because keys are replaced while the node runs. */
+  /** Read on every use, because keys are rotated while the node runs. */
   const secrets = async (): Promise<Variables> => {
     if (keyFile === undefined) return environment
     const text = await readFile(keyFile, 'utf8').catch((error: NodeJS.ErrnoException) => {
@@ -52,20 +55,20 @@ export function openPlace(
         `the file with the keys of the arbiter cannot be read: ${error.code} ${keyFile}`,
       )
     })
-    return { ...environment, ...variablesIn(text) }
+    return { ...environment, ...parseVariables(text) }
   }
-  if (place.kind === 'postgres') {
-    const isGiven = keyFile !== undefined || environment['PGPASSWORD'] !== undefined
+  if (location.kind === 'postgres') {
+    const hasSecretSource = keyFile !== undefined || environment['PGPASSWORD'] !== undefined
     const password = async (): Promise<string> => (await secrets())['PGPASSWORD'] ?? ''
-    return postgresArbiter({ url: place.url, ...(isGiven && !hasPassword(place.url) && { password }) })
+    return postgresArbiter({ url: location.url, ...(hasSecretSource && !hasPassword(location.url) && { password }) })
   }
-  const missing = (what: string): SkeinError => new SkeinError('arbiter_away', `${what}, or arbiterKeyFile`)
-  const storage = storageAt(place, { environment, keysIn: secrets, missing })
-  // The remote also has the files of the bucket.
-  return storageArbiter(storage, place.remote === undefined ? '' : 'arbiter/')
+  const missing = (message: string): SkeinError => new SkeinError('arbiter_away', `${message}, or arbiterKeyFile`)
+  const storage = storageAt(location, { environment, keysIn: secrets, missing })
+  // A git remote also stores the bucket's files, so arbiter keys get a prefix.
+  return storageArbiter(storage, location.remote === undefined ? '' : 'arbiter/')
 }
 
-function variablesIn(text: string): Variables {
+function parseVariables(text: string): Variables {
   const lines = text.split('\n').flatMap((line) => {
     const [, name, value] = /^\s*(?:export\s+)?(\w+)\s*=\s*(.*?)\s*$/.exec(line) ?? []
     return name === undefined || value === undefined ? [] : [[name, value.replace(/^(["'])(.*)\1$/, '$2')] as const]

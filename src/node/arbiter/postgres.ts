@@ -4,7 +4,7 @@ import { randomUUID } from 'node:crypto'
 import type Postgres from 'postgres'
 import type { Options, Sql } from 'postgres'
 import { SkeinError } from '../../base/errors.ts'
-import { arbiterAnswerMs, type Arbiter } from './arbiter.ts'
+import { arbiterTimeoutMs, type Arbiter } from './arbiter.ts'
 
 interface PostgresArbiterOptions {
   /** `postgres://skein@db/skein`. The parameters of libpq work, such as `?sslmode=verify-full`. */
@@ -14,10 +14,13 @@ interface PostgresArbiterOptions {
   readonly timeoutMs?: number
 }
 
-/** `written_at` is for people who want to delete old rows. */
+/** `written_at` lets operators delete old rows. */
 const schema = `create table if not exists skein_arbiter
   (key text primary key, value text not null, version text not null, written_at timestamptz not null default now())`
-/** A standby that takes over begins a new timeline, which is in the names of its log files. */
+/**
+ * Identifies the server and its timeline. A promoted standby starts a new timeline, which appears in its WAL file
+ * names.
+ */
 const server = `(select system_identifier from pg_control_system()) || '/' || left(pg_walfile_name(pg_current_wal_lsn()), 8)`
 const selectFrom = (from: string): string =>
   `select value, version, ${from} as server from skein_arbiter where key = $1`
@@ -25,22 +28,22 @@ const insert = `insert into skein_arbiter (key, value, version) values ($1, $2, 
 const update = `update skein_arbiter set value = $2, version = $3, written_at = now() where key = $1 and version = $4
   returning version`
 
-/** Nodes ask seldom, and many nodes share the connections of a server. */
-const mostConnections = 4
+/** Kept low, because requests are rare and many nodes share a server's connections. */
+const maxConnections = 4
 const idleSeconds = 60
 
 export async function postgresArbiter({
   url,
   password,
-  timeoutMs = arbiterAnswerMs,
+  timeoutMs = arbiterTimeoutMs,
 }: PostgresArbiterOptions): Promise<Arbiter & AsyncDisposable> {
   const options = {
-    max: mostConnections,
+    max: maxConnections,
     idle_timeout: idleSeconds,
     connect_timeout: timeoutMs / 1_000,
     query_timeout: timeoutMs / 1_000,
     cancel_timeout: 1,
-    // Poolers such as PgBouncer do not know prepared statements.
+    // Poolers such as PgBouncer do not support prepared statements.
     prepare: false,
     fetch_types: false,
     unref_sockets: true,
@@ -48,32 +51,34 @@ export async function postgresArbiter({
     connection: { application_name: 'skein' },
     ...(password && { password }),
   } satisfies Options<Record<string, never>>
-  const sql: Sql = (await driver())(url, options)
+  const sql: Sql = (await loadDriver())(url, options)
 
-  /** Databases that only speak the language of PostgreSQL have no such server, and keep all writes by other means. */
+  /**
+   * Databases that are only PostgreSQL-compatible have no such server identity, and preserve all writes by other means.
+   */
   let select = selectFrom(server)
 
   async function run(text: string, values: readonly string[]): Promise<readonly Stored[]> {
     try {
       return await sql.unsafe<Stored[]>(text, [...values])
     } catch (error) {
-      if (codeOf(error) !== undefinedTable) throw refusal(error)
+      if (codeOf(error) !== undefinedTable) throw toArbiterError(error)
     }
     try {
       await sql.unsafe(schema)
     } catch (error) {
-      // Two nodes that create the table at once get in each other's way, and one of them has created it.
-      if (codeOf(error) !== uniqueViolation) throw refusal(error)
+      // Two nodes that create the table concurrently conflict, but one of them has succeeded.
+      if (codeOf(error) !== uniqueViolation) throw toArbiterError(error)
     }
     return sql.unsafe<Stored[]>(text, [...values]).catch((error: unknown) => {
-      throw refusal(error)
+      throw toArbiterError(error)
     })
   }
 
   return {
     async read(key) {
       const [row] = await run(select, [key]).catch(async (error: SkeinError) => {
-        if (!isForeign(String(error.details['code']))) throw error
+        if (!isUnsupported(String(error.details['code']))) throw error
         const rows = await run(selectFrom('null'), [key])
         select = selectFrom('null')
         return rows
@@ -81,7 +86,7 @@ export async function postgresArbiter({
       return row && { value: row.value, version: row.version, ...(row.server && { server: row.server }) }
     },
     async write(key, value, version) {
-      // A random version never comes back, not even if the row is deleted and made again.
+      // A random version never recurs, even if the row is deleted and recreated.
       const next = randomUUID()
       const rows = version === undefined ? run(insert, [key, value, next]) : run(update, [key, value, next, version])
       return (await rows)[0]?.version
@@ -90,14 +95,14 @@ export async function postgresArbiter({
   }
 }
 
-/** Programs that use another arbiter do not need the package. */
-async function driver(): Promise<typeof Postgres> {
+/** Loads the client lazily, so that applications with another arbiter do not need the package. */
+async function loadDriver(): Promise<typeof Postgres> {
   try {
     return (await import('postgres')).default
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== 'ERR_MODULE_NOT_FOUND') throw error
-    const what = 'the client for PostgreSQL is not installed. To install it, run: npm install postgres'
-    throw new SkeinError('arbiter_missing', what, { package: 'postgres' }, error)
+    const message = 'the client for PostgreSQL is not installed. To install it, run: npm install postgres'
+    throw new SkeinError('arbiter_missing', message, { package: 'postgres' }, error)
   }
 }
 
@@ -105,16 +110,16 @@ function codeOf(error: unknown): string {
   return String((error as { readonly code?: unknown }).code)
 }
 
-/** There is no such function, it is not supported, or it is not allowed. */
-function isForeign(code: string): boolean {
+/** Reports whether an SQLSTATE means undefined function, feature not supported, or insufficient privilege. */
+function isUnsupported(code: string): boolean {
   return ['42883', '0A000', '42501'].includes(code)
 }
 
 const undefinedTable = '42P01'
 const uniqueViolation = '23505'
 
-/** The next step for errors that do not go away by themselves. https://www.postgresql.org/docs/current/errcodes-appendix.html */
-const steps: Readonly<Record<string, string>> = {
+/** Remedies for non-transient errors, by SQLSTATE. https://www.postgresql.org/docs/current/errcodes-appendix.html */
+const remedies: Readonly<Record<string, string>> = {
   '25006': 'Use the primary server, not a replica',
   '28000': 'Correct the user, or allow it in pg_hba.conf',
   '28P01': 'Correct the password',
@@ -122,12 +127,12 @@ const steps: Readonly<Record<string, string>> = {
   '42501': 'Allow this user to create the table skein_arbiter, or create it and allow select, insert and update',
 }
 
-function refusal(error: unknown): SkeinError {
+function toArbiterError(error: unknown): SkeinError {
   const code = codeOf(error)
   const { message } = error as Error
   return new SkeinError(
     'arbiter_away',
-    steps[code] === undefined ? message : `${message}. ${steps[code]}`,
+    remedies[code] === undefined ? message : `${message}. ${remedies[code]}`,
     { code },
     error,
   )

@@ -10,7 +10,7 @@ import {
 } from '../../../test/support/node/conflicts/meaning.test-kit.ts'
 import { temporary } from '../../../test/support/service/http/server.test-kit.ts'
 import type { SkeinNode } from '../node.ts'
-import { RejectedForGood } from '../outgoing/endpoint.ts'
+import { NonRetryableError } from '../outgoing/endpoint.ts'
 import { ChatModel } from './chat-model.ts'
 import { endpointsOf } from './job-options.ts'
 import { BudgetExhausted, TokenBudget, type BudgetHost } from './token-budget.ts'
@@ -61,7 +61,7 @@ test.each([
 
 test('a call ends at its timeout, and a prompt over the limit is not sent', async () => {
   const { url, requests } = await chatServer(() => undefined)
-  await expect(detect(url, 'x'.repeat(200_000))).rejects.toThrow(RejectedForGood)
+  await expect(detect(url, 'x'.repeat(200_000))).rejects.toThrow(NonRetryableError)
   expect(requests).toEqual([])
   await expect(detect(url, 'b', 20)).rejects.toThrow(/abort/i)
 })
@@ -87,7 +87,7 @@ test('[M43] concurrent calls cannot overdraw the budget, and only a later day re
   await expect(restarted.reserve(501)).rejects.toThrow(BudgetExhausted)
   nowMs += 2 * 86_400_000
   await restarted.reserve(1000)
-  await expect(restarted.reserve(1001)).rejects.toThrow(RejectedForGood)
+  await expect(restarted.reserve(1001)).rejects.toThrow(NonRetryableError)
 })
 
 test('[M43] a node that has spent its tokens makes no call, also after a restart', async () => {

@@ -3,36 +3,39 @@ import { compareUtf8 } from '../../base/bytes.ts'
 import type { Conflict } from '../../conflicts/decide/evidence.ts'
 import { stages } from '../../conflicts/record/case-queue.ts'
 import { severities } from '../../conflicts/rules/rule.ts'
-import { check, object, oneOf, text, truth, type ValueOf } from '../../base/schema.ts'
+import { check, object, oneOf, string, boolean, type ValueOf } from '../../base/schema.ts'
 
 export const conflictFilters = {
-  'space?': { ...text, description: 'Only in this space. By default, in all spaces that the caller may see.' },
-  'prefix?': { ...text, description: 'Only conflicts with an entry whose key begins with this prefix.' },
-  'rule?': { ...text, description: 'Only conflicts that this rule found.' },
+  'space?': { ...string, description: 'Only in this space. By default, in all spaces that the caller may see.' },
+  'prefix?': { ...string, description: 'Only conflicts with an entry whose key begins with this prefix.' },
+  'rule?': { ...string, description: 'Only conflicts that this rule found.' },
   'state?': oneOf(['open', 'settled', 'all'], '`open` by default. `stage` may imply `settled`.'),
   'stage?': oneOf(stages, 'The exact stage.'),
   'severity?': oneOf(severities),
-  'owner?': { ...text, description: 'Only conflicts that are assigned to this agent.' },
-  'overdue?': { ...truth, description: 'Only overdue conflicts, or only the others.' },
+  'owner?': { ...string, description: 'Only conflicts that are assigned to this agent.' },
+  'overdue?': { ...boolean, description: 'Only overdue conflicts, or only the others.' },
   'for?': oneOf(['people', 'others'], 'Only those that people should decide now, or only the others.'),
   'sort?': oneOf(['due'], 'The earliest due time first, over all spaces. By default they are sorted by space and id.'),
 }
 const filters = object(conflictFilters)
 export interface ConflictOptions extends ValueOf<typeof filters> {}
 
-/** Whether people should decide it now: the rule asks for them, it is overdue, or it blocks writes and nothing else will decide it. */
-export function waitsForPeople(conflict: Pick<Conflict, 'decides' | 'overdue' | 'stage' | 'isEscalated'>): boolean {
+/**
+ * Reports whether a human should decide the conflict now: its rule requires one, it is overdue, or it blocks writes and
+ * nothing else will decide it.
+ */
+export function needsHumanDecision(conflict: Pick<Conflict, 'decides' | 'overdue' | 'stage' | 'isEscalated'>): boolean {
   return conflict.stage !== 'snoozed' && (conflict.decides !== 'agent' || conflict.overdue || conflict.isEscalated)
 }
 
 /** The earliest due time first. */
-export function byDueTime(one: DuePlace, other: DuePlace): number {
-  return one.dueAt - other.dueAt || compareUtf8(one.space, other.space) || compareUtf8(one.id, other.id)
+export function byDueTime(a: DueSortKey, b: DueSortKey): number {
+  return a.dueAt - b.dueAt || compareUtf8(a.space, b.space) || compareUtf8(a.id, b.id)
 }
 
-export type DuePlace = Pick<Conflict, 'dueAt' | 'space' | 'id'>
+export type DueSortKey = Pick<Conflict, 'dueAt' | 'space' | 'id'>
 
-export function wantedState({ state, stage }: ConflictOptions): NonNullable<ConflictOptions['state']> {
+export function requestedState({ state, stage }: ConflictOptions): NonNullable<ConflictOptions['state']> {
   return state ?? (stage === 'resolved' || stage === 'dismissed' ? 'settled' : 'open')
 }
 
@@ -40,7 +43,7 @@ export function wantedState({ state, stage }: ConflictOptions): NonNullable<Conf
 export function filterOf(options: ConflictOptions): (conflict: Conflict) => boolean {
   check(filters, options)
   const { stage, rule, severity, owner, prefix, overdue, for: whom } = options
-  const state = wantedState(options)
+  const state = requestedState(options)
   return (conflict) =>
     (state === 'all' || conflict.state === state) &&
     (stage === undefined || conflict.stage === stage) &&
@@ -49,5 +52,5 @@ export function filterOf(options: ConflictOptions): (conflict: Conflict) => bool
     (owner === undefined || conflict.owner === owner) &&
     (prefix === undefined || conflict.keys.some((key) => key.startsWith(prefix))) &&
     (overdue === undefined || conflict.overdue === overdue) &&
-    (whom === undefined || waitsForPeople(conflict) === (whom === 'people'))
+    (whom === undefined || needsHumanDecision(conflict) === (whom === 'people'))
 }

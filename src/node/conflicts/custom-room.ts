@@ -1,24 +1,26 @@
 /**
- * Runs the functions behind rules of kind `custom` in a process beside the node's. V8 cannot end every loop at its time limit,
- * and when memory runs out it ends the whole process, even from a context or a worker. A separate process can always be ended.
+ * Runs the functions of `custom` rules in a sandbox subprocess. V8 cannot interrupt every loop at a time limit, and
+ * running out of memory kills the whole process, even from a context or a worker. A separate process can always be
+ * killed.
  *
- * The node needs the answer while it applies a delta, so it blocks until it arrives. A thread talks to the process meanwhile.
+ * The node needs the result while it applies a delta, so it blocks until the response arrives. A worker thread
+ * communicates with the subprocess meanwhile.
  */
 import { MessageChannel, Worker, receiveMessageOnPort, type MessagePort } from 'node:worker_threads'
 import { limits } from '../../base/limits.ts'
 
 /**
- * The results for the first of the given meetings, and the time they took; or why there is no result, and whether the
- * process has ended too.
+ * The results for a prefix of the submitted candidates and the time that they took, or else the reason for failure and
+ * whether the subprocess has exited.
  */
-interface Answer {
+interface SandboxResponse {
   readonly says?: readonly boolean[]
   readonly tookMs?: number
   readonly why?: string
   readonly isOver?: boolean
 }
 
-interface Room {
+interface Sandbox {
   readonly port: MessagePort
   /** Set to 1 when a message has arrived. */
   readonly bell: Int32Array
@@ -26,18 +28,15 @@ interface Room {
 }
 
 /**
- * The process answers after this time even if meetings are left. A further request judges the remaining meetings. A guess: a call is
- * much shorter.
+ * The subprocess responds after this time even if candidates remain; a further request evaluates the rest. Untuned: one
+ * call is much shorter.
  */
-const turnMs = 10
-/**
- * How long to wait for an answer. A start takes some 100 ms and an answer less, but a busy host may pause for a while.
- * A guess.
- */
-const patienceMs = 10_000
-/** How often the duration of a call is checked. A guess. */
-const lookMs = 50
-/** End the process and the thread, which take some 30 MB, after this time without a question. A guess. */
+const timeSliceMs = 10
+/** The response timeout. Startup takes about 100 ms and a response less, but a busy host may stall. Untuned. */
+const responseTimeoutMs = 10_000
+/** How often the watchdog checks the duration of a call. Untuned. */
+const watchdogIntervalMs = 50
+/** The subprocess and thread, which use about 30 MB, are stopped after this long without a request. Untuned. */
 const idleMs = 60_000
 
 /** Measures processor time, so that a function does not seem slower on a busy host. */
@@ -49,13 +48,13 @@ const spentMs = () => {
 `
 
 /**
- * Ends the process if a call takes too long. The counter grows when a call begins and when it ends, so it is odd during
- * a call.
+ * The watchdog, which kills the subprocess if a call takes too long. The counter is incremented when a call starts and
+ * when it ends, so it is odd during a call.
  */
-const watcher = `${clock}
+const watchdog = `${clock}
 const calls = require('node:worker_threads').workerData
 const never = new Int32Array(new SharedArrayBuffer(4))
-for (let seen = 0, from = 0, fromSpent = 0; ; Atomics.wait(never, 0, 0, ${lookMs})) {
+for (let seen = 0, from = 0, fromSpent = 0; ; Atomics.wait(never, 0, 0, ${watchdogIntervalMs})) {
   const call = Atomics.load(calls, 0)
   if (call !== seen) [seen, from, fromSpent] = [call, performance.now(), spentMs()]
   // The shorter of the two: V8's own threads add processor time, and a busy host adds elapsed time.
@@ -65,15 +64,15 @@ for (let seen = 0, from = 0, fromSpent = 0; ; Atomics.wait(never, 0, 0, ${lookMs
 `
 
 /**
- * The process ends with its input, and so with the node, however that ends. A thread watches for this, because a loop
- * in a function would block the main thread.
+ * The subprocess. It exits when its stdin closes, and therefore with the node, however the node stops. A thread watches
+ * for this, because a looping function would block the main thread.
  */
 const program = `${clock}
 const { Worker } = require('node:worker_threads')
 const { Script, constants, createContext } = require('node:vm')
 new Worker("try { require('node:fs').readSync(0, Buffer.alloc(1)) } finally { process.kill(process.pid, 'SIGKILL') }", { eval: true })
 const calls = new Int32Array(new SharedArrayBuffer(4))
-new Worker(${JSON.stringify(watcher)}, { eval: true, workerData: calls })
+new Worker(${JSON.stringify(watchdog)}, { eval: true, workerData: calls })
 const contexts = new Map()
 function contextOf(source) {
   const context = createContext(constants.DONT_CONTEXTIFY, {
@@ -92,7 +91,7 @@ function answer({ source, meetings }) {
     const fromSpentMs = spentMs()
     // First one meeting, then two, then four: a slow function judges few meetings at a time.
     for (let tookMs = 0; ; tookMs = Math.min(performance.now() - fromMs, spentMs() - fromSpentMs)) {
-      if (says.length === meetings.length || tookMs > ${turnMs}) return { says, tookMs }
+      if (says.length === meetings.length || tookMs > ${timeSliceMs}) return { says, tookMs }
       const some = '[' + meetings.slice(says.length, 2 * says.length + 1) + ']'
       const script = new Script('JSON.parse(' + JSON.stringify(some) + ').map((one) => judge(one))')
       for (const one of script.runInContext(context)) {
@@ -136,24 +135,24 @@ port.on('close', () => child.kill('SIGKILL'))
 `
 
 /** Shared by all nodes in this process. */
-let room: Room | undefined
+let sandbox: Sandbox | undefined
 
-/** Calls the function that `source` declares as `judge` for the first of the given meetings. Throws if there is no answer. */
+/** Calls the function that `source` declares as `judge` on a prefix of the candidates. Throws if there is no result. */
 export function judge(
   source: string,
   meetings: readonly string[],
 ): { readonly says: readonly boolean[]; readonly tookMs: number } {
-  // A message without a question reports that the process was ended from outside.
-  if (room !== undefined && receiveMessageOnPort(room.port) !== undefined) leave()
-  room ??= enter()
-  room.idle.refresh()
-  room.port.postMessage({ source, meetings })
-  const { says, tookMs = 0, why } = hear(room)
+  // An unsolicited message means that the subprocess was killed externally.
+  if (sandbox !== undefined && receiveMessageOnPort(sandbox.port) !== undefined) stopSandbox()
+  sandbox ??= startSandbox()
+  sandbox.idle.refresh()
+  sandbox.port.postMessage({ source, meetings })
+  const { says, tookMs = 0, why } = awaitResponse(sandbox)
   if (says === undefined) throw new Error(why)
   return { says, tookMs }
 }
 
-function enter(): Room {
+function startSandbox(): Sandbox {
   const { port1: port, port2 } = new MessageChannel()
   const bell = new Int32Array(new SharedArrayBuffer(4))
   const args = [`--max-old-space-size=${limits.customHeapMb}`, '--title=skein rules', '-e', program]
@@ -164,25 +163,25 @@ function enter(): Room {
     transferList: [port2],
   })
   worker.unref()
-  // An unhandled error would end the node. A caller that waits for an answer gets an error anyway.
+  // An unhandled error would crash the node. A waiting caller gets an error anyway.
   worker.on('error', () => {})
-  room = { port, bell, idle: setTimeout(leave, idleMs).unref() }
-  const { why } = hear(room)
+  sandbox = { port, bell, idle: setTimeout(stopSandbox, idleMs).unref() }
+  const { why } = awaitResponse(sandbox)
   if (why !== undefined) throw new Error(`there is no process for it: ${why}`)
-  return room
+  return sandbox
 }
 
-function leave(): void {
-  clearTimeout(room?.idle)
-  room?.port.close()
-  room = undefined
+function stopSandbox(): void {
+  clearTimeout(sandbox?.idle)
+  sandbox?.port.close()
+  sandbox = undefined
 }
 
-function hear({ port, bell }: Room): Answer {
-  Atomics.wait(bell, 0, 0, patienceMs)
+function awaitResponse({ port, bell }: Sandbox): SandboxResponse {
+  Atomics.wait(bell, 0, 0, responseTimeoutMs)
   Atomics.store(bell, 0, 0)
-  const heard = receiveMessageOnPort(port) as { readonly message: Answer } | undefined
-  const answer = heard?.message ?? { why: `there was no answer within ${patienceMs} ms`, isOver: true }
-  if (answer.isOver === true) leave()
-  return answer
+  const received = receiveMessageOnPort(port) as { readonly message: SandboxResponse } | undefined
+  const response = received?.message ?? { why: `there was no answer within ${responseTimeoutMs} ms`, isOver: true }
+  if (response.isOver === true) stopSandbox()
+  return response
 }

@@ -1,8 +1,8 @@
 /**
- * The functions behind rules of kind `custom`. Each is compiled from its source text in a separate context, without the
- * clock, random numbers or anything of the surrounding program. It sees only its arguments, so it returns the same on
- * every node. Its errors cannot harm a node (`custom-room.ts`). This is no security boundary and need not be one: a
- * program that registers functions runs the process anyway.
+ * The functions of `custom` rules. Each is compiled from its source text in a separate context, without access to the
+ * clock, random numbers or the host application. It sees only its arguments, so it returns the same result on every
+ * node, and its failures cannot harm the node (`custom-room.ts`). This is not a security boundary and need not be: an
+ * application that registers functions already controls the process.
  */
 import { Script } from 'node:vm'
 import { SkeinError } from '../../base/errors.ts'
@@ -10,28 +10,29 @@ import { limits } from '../../base/limits.ts'
 import type { CustomFunctions, Meeting } from '../../conflicts/rules/custom.ts'
 import { judge } from './custom-room.ts'
 
-/** A function given to `openNode`. Rules refer to it by name and version. */
+/** A function passed to `openNode`. Rules refer to it by name and version. */
 export interface CustomRule {
   readonly name: string
-  /** From 1 on. Raise it whenever the function may return something else than before. */
+  /** Starts at 1. Increment it whenever the function's results may change. */
   readonly version: number
-  /** Returns true if the two changes cannot both stand. It must not use anything outside of itself. */
+  /** Returns true if the two changes conflict. It must not reference anything outside its own body. */
   readonly run: (meeting: Meeting) => boolean
 }
 
-/**
- * Removes everything that differs between nodes, and everything that takes memory outside of the heap, because only the heap is limited.
- */
-const bare = `for (const name of Object.getOwnPropertyNames(globalThis))
+/** Removes nondeterministic globals, and those that allocate off-heap memory, since only the heap is limited. */
+const stripGlobals = `for (const name of Object.getOwnPropertyNames(globalThis))
   if (/^(Date|Temporal|Intl|WeakRef|FinalizationRegistry|Atomics|WebAssembly|console|.+Array|.*ArrayBuffer)$/.test(name))
     delete globalThis[name]
 delete Math.random`
 
-/** Shorter calls do not count towards `slowShare`, because a partition that heals causes a hundred thousand short calls. */
+/**
+ * Time per call that does not count towards `slowShare`, because a healing partition can cause a hundred thousand short
+ * calls.
+ */
 const freeMs = 5
-/** Meetings in one message. A guess: some megabytes at most. */
-const mostAtOnce = 64
-/** Slow calls may use this share of the elapsed time. They may exceed it only for a while: see `#charge`. */
+/** Maximum candidates per message. Untuned: a few megabytes at most. */
+const maxBatchSize = 64
+/** The fraction of elapsed time that slow calls may use, apart from a bounded burst. See `#charge`. */
 const slowShare = 0.1
 
 export class RegisteredRules implements CustomFunctions {
@@ -59,19 +60,19 @@ export class RegisteredRules implements CustomFunctions {
     const source = this.#sources.get(idOf(name, version))
     if (source === undefined) throw new RangeError(`there is no function ${name} of version ${version}`)
     const texts = meetings.map(textOf)
-    const all: boolean[] = []
-    while (all.length < texts.length) {
+    const results: boolean[] = []
+    while (results.length < texts.length) {
       const fromMs = performance.now()
-      const { says, tookMs } = judge(source, texts.slice(all.length, all.length + mostAtOnce))
+      const { says, tookMs } = judge(source, texts.slice(results.length, results.length + maxBatchSize))
       this.#charge(idOf(name, version), fromMs, Math.max(0, tookMs - says.length * freeMs))
-      all.push(...says)
+      results.push(...says)
     }
-    return all
+    return results
   }
 
   /**
-   * Limits the total time of slow calls, even if each call is within its own limit: the node does nothing else while
-   * they run.
+   * Limits the total time of slow calls, even if each is within its own limit, because the node is blocked while they
+   * run.
    */
   #charge(id: string, fromMs: number, slowMs: number): void {
     const { ms, atMs } = this.#debts.get(id) ?? { ms: 0, atMs: fromMs }
@@ -81,11 +82,11 @@ export class RegisteredRules implements CustomFunctions {
   }
 }
 
-/** Checks that the text can be compiled. It runs only in the separate context. */
+/** Wraps a function's text as a script and checks that it compiles. The script runs only in the sandbox. */
 function sourceOf(name: string, text: string): string {
   // A method of an object is not an expression by itself.
   for (const form of [`(${text})`, `Object.values({ ${text} })[0]`]) {
-    const source = `'use strict'\n${bare}\nconst judge = ${form}\nObject.freeze(globalThis)`
+    const source = `'use strict'\n${stripGlobals}\nconst judge = ${form}\nObject.freeze(globalThis)`
     try {
       void new Script(source)
       return source
@@ -107,6 +108,6 @@ function textOf(meeting: Meeting): string {
   )
 }
 
-function invalid(what: string): SkeinError {
-  return new SkeinError('invalid_argument', `customRules: ${what}`)
+function invalid(message: string): SkeinError {
+  return new SkeinError('invalid_argument', `customRules: ${message}`)
 }

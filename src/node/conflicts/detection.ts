@@ -1,16 +1,16 @@
 /**
  * Turns pending groups into detector tasks, and verdicts into cases.
  *
- * Every node that has the detector tracks the groups itself, and they take turns by rendezvous hashing. A task is named
- * after its pair, so a later node finds it and adds nothing. A group stays pending until all its pairs were judged, but
- * has only `limits.groupTasks` unfinished tasks at a time. So a slow detector leaves one row for each group, however
- * many writes arrive, and is never asked about values that were overwritten while it was busy.
+ * Every node that has the detector tracks the groups itself, and the nodes act in rendezvous hash order. A task is
+ * named after its pair, so a later node finds it and adds nothing. A group stays pending until all its pairs have been
+ * evaluated, but has at most `limits.groupTasks` unfinished tasks at a time. A slow detector therefore costs one row
+ * per group however many writes arrive, and is never called on values that were overwritten while it was busy.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import { check, number, object, text, type ValueOf } from '../../base/schema.ts'
-import { fieldsIn, listIn, type Value } from '../../base/value.ts'
+import { check, number, object, string, type ValueOf } from '../../base/schema.ts'
+import { asFields, asList, type Value } from '../../base/value.ts'
 import { outsideKey, readOutside, type OutsideTask } from '../../conflicts/decide/outside-tasks.ts'
 import { detectorAgent } from '../../conflicts/decide/policy.ts'
 import { taskEntry } from '../../conflicts/decide/questions.ts'
@@ -24,25 +24,25 @@ import { hasDot } from '../../crdt/merge-cell.ts'
 import type { Space } from '../../replica/space.ts'
 import { addTask } from '../../tasks/attempts.ts'
 import { phaseOf } from '../../tasks/phase.ts'
-import { graceMs, placeOf } from '../../tasks/rotation.ts'
+import { graceMs, rendezvousRank } from '../../tasks/rotation.ts'
 import type { SkeinNode } from '../node.ts'
-import { RejectedForGood } from '../outgoing/endpoint.ts'
-import { cut, type DetectorBody } from './workflow-driver.ts'
+import { NonRetryableError } from '../outgoing/endpoint.ts'
+import { truncateText, type DetectorBody } from './workflow-driver.ts'
 
 /** How often pending groups are examined. Writes within this time are examined together. Untuned, like the next two. */
 const tickMs = 250
-/** Groups of one rule that wait for their tasks. The others wait for one of these places. */
+/** Maximum groups per rule with unfinished tasks. Further groups wait. */
 const maxActiveGroups = 32
-/** Entries of a subject that are read, in key order. */
+/** Maximum entries of a subject that are read, in key order. */
 const maxSubjectEntries = 10_000
 
 const detectorAnswer = {
-  ...object({ score: { ...number, minimum: 0, maximum: 1 }, 'model?': text, 'reason?': text }),
+  ...object({ score: { ...number, minimum: 0, maximum: 1 }, 'model?': string, 'reason?': string }),
   additionalProperties: true,
 }
 
 interface Progress {
-  /** When it is this node's turn, on the monotonic clock. */
+  /** When this node is due to act, on the monotonic clock. */
   readonly turnMs: number
   tasks: readonly OutsideTask[]
 }
@@ -79,14 +79,14 @@ export class Detection {
   async #sweep(space: Space): Promise<void> {
     const node = this.#node
     const { groups } = node.machine.conflicts.of(space)
-    const holders = node.machine.conflicts.holders(space)
+    const replicas = node.machine.conflicts.holders(space)
     const active = new Map<string, number>()
     const due: PendingGroup[] = []
     const nowMs = performance.now()
     node.writable()
     node.replica.read(space)
     for (const group of groups.all()) {
-      const { turnMs, tasks } = this.#progress.get(group) ?? this.#begin(group, holders, nowMs)
+      const { turnMs, tasks } = this.#progress.get(group) ?? this.#begin(group, replicas, nowMs)
       if (tasks.some((task) => isUnfinished(space, task))) active.set(group.rule, (active.get(group.rule) ?? 0) + 1)
       else if (turnMs <= nowMs) due.push(group)
     }
@@ -105,13 +105,13 @@ export class Detection {
     }
   }
 
-  #begin(group: PendingGroup, holders: readonly string[], nowMs: number): Progress {
-    const progress = { turnMs: nowMs + graceMs * placeOf(this.#node.id, holders, group.id), tasks: [] }
+  #begin(group: PendingGroup, replicas: readonly string[], nowMs: number): Progress {
+    const progress = { turnMs: nowMs + graceMs * rendezvousRank(this.#node.id, replicas, group.id), tasks: [] }
     this.#progress.set(group, progress)
     return progress
   }
 
-  /** Adds tasks for the next pairs of a group. Returns the tasks to wait for: none if all pairs were judged. */
+  /** Adds tasks for a group's next pairs. Returns the tasks to wait for, or none if all pairs have been evaluated. */
   async #examine(space: Space, rule: ConflictRule, group: PendingGroup): Promise<readonly OutsideTask[]> {
     const node = this.#node
     const { key, isPrefix } = groupOfKey(rule, group.key)
@@ -149,7 +149,10 @@ export class Detection {
     return next.map(({ task }) => task)
   }
 
-  /** Whether the pair has its case, or an open case has writes of both sides: writers may go on editing a passage. */
+  /**
+   * Reports whether the pair already has a case, or an open case covers writes of both sides, since writers may keep
+   * editing a passage.
+   */
   #isReported(space: Space, rule: ConflictRule, { id, sides }: CandidatePair): boolean {
     const cases = this.#node.machine.conflicts.cases(space)
     const coversPair = (other: string): boolean => {
@@ -160,18 +163,21 @@ export class Detection {
     return cases.isOnRecord(id) || (isPassage && this.#node.conflictsOn(space, sides[0].key).some(coversPair))
   }
 
-  /** Does one task: asks the detector, and raises a case if the score reaches the threshold. Returns the task's result. */
+  /**
+   * Executes one task: calls the detector, and raises a case if the score reaches the threshold. Returns the task's
+   * result.
+   */
   async judge(
     space: Space,
     detector: string,
     input: Value,
-    ask: (body: DetectorBody) => Promise<unknown>,
+    callDetector: (body: DetectorBody) => Promise<unknown>,
   ): Promise<Value> {
     const node = this.#node
     const { groups, cases } = node.machine.conflicts.of(node.replica.read(space))
-    const fields = fieldsIn(input)
+    const fields = asFields(input)
     const rule = groups.rules.find(({ name }) => name === fields['rule'])
-    const keys = [...new Set(listIn(fields['keys']).slice(0, 2).filter(isKey) as string[])]
+    const keys = [...new Set(asList(fields['keys']).slice(0, 2).filter(isKey) as string[])]
     // Only a declared rule decides which values leave the node.
     if (rule === undefined || meaningSettings(rule).detector !== detector) return null
     const candidates = new Candidates(space.id, rule)
@@ -181,12 +187,12 @@ export class Detection {
     if (pair === undefined) return null
     const { sides, merged } = pair
     const about = { event: 'detect', detector, space: space.name, rule: rule.name } as const
-    const { score, model, reason } = checkAnswer(
-      await ask({ ...about, sides, ...(merged !== undefined && { merged }) }),
+    const { score, model, reason } = checkResponse(
+      await callDetector({ ...about, sides, ...(merged !== undefined && { merged }) }),
     )
-    const result = { score, ...(model !== undefined && { model: cut(model, limits.ruleNameLength) }) }
+    const result = { score, ...(model !== undefined && { model: truncateText(model, limits.ruleNameLength) }) }
     if (score < meaningSettings(rule).threshold) return result
-    const verdict = { ...result, ...(reason !== undefined && { reason: cut(reason, limits.reasonBytes / 4) }) }
+    const verdict = { ...result, ...(reason !== undefined && { reason: truncateText(reason, limits.reasonBytes / 4) }) }
     const { name, kind, severity, decides } = rule
     const dots = sides.flatMap((side) => side.dots)
     const report = {
@@ -214,11 +220,11 @@ function isUnfinished(space: Space, task: OutsideTask): boolean {
   return stored !== undefined && ['open', 'running'].includes(phaseOf(stored).kind)
 }
 
-function checkAnswer(answer: unknown): ValueOf<typeof detectorAnswer> {
+function checkResponse(response: unknown): ValueOf<typeof detectorAnswer> {
   try {
-    check(detectorAnswer, answer, 'answer')
+    check(detectorAnswer, response, 'answer')
   } catch (error) {
-    throw new RejectedForGood((error as Error).message)
+    throw new NonRetryableError((error as Error).message)
   }
-  return answer as ValueOf<typeof detectorAnswer>
+  return response as ValueOf<typeof detectorAnswer>
 }

@@ -25,7 +25,10 @@ export class IndexBuilder {
     this.#host = host
   }
 
-  /** Does nothing if the space is being worked on: that run continues until nothing is left. */
+  /**
+   * Builds the space's indexes. Does nothing if a run is already active, since that run continues until no work is
+   * left.
+   */
   async run(space: Space): Promise<void> {
     if (this.#running.has(space)) return
     this.#running.add(space)
@@ -46,7 +49,7 @@ export class IndexBuilder {
         await this.#host.flush()
       }
     } catch (error) {
-      // The node closes, its store has failed, or the space was deleted. The next start continues.
+      // The node is closing, its store has failed, or the space was deleted. The next start resumes the work.
       if (!(error instanceof SkeinError)) throw error
     } finally {
       this.#running.delete(space)

@@ -5,7 +5,7 @@ import { limits } from '../../base/limits.ts'
 import { checkOptions } from '../../base/options.ts'
 import type { Value } from '../../base/value.ts'
 import { isPrivateUrl } from '../outgoing/address.ts'
-import { usualCallBounds, type CallBounds } from '../outgoing/caller.ts'
+import { defaultCallLimits, type CallLimits } from '../outgoing/caller.ts'
 import type {
   ActionBody,
   ChatEndpoint,
@@ -15,7 +15,7 @@ import type {
   NoticeBody,
   ResolverAnswer,
   ResolverBody,
-  NoticeTarget,
+  NotificationTarget,
 } from './workflow-driver.ts'
 import type { ChatModelOptions } from './chat-model.ts'
 import type { Endpoint } from '../outgoing/endpoint.ts'
@@ -32,8 +32,8 @@ export interface WebhookOptions {
 }
 
 /**
- * An absolute path, followed by arguments. The command reads JSON from standard input and writes its answer to standard
- * output.
+ * An absolute path, followed by arguments. The command reads JSON from standard input and writes its response to
+ * standard output.
  */
 export interface CommandOptions {
   readonly command: readonly string[]
@@ -57,15 +57,15 @@ export interface WorkflowOptions {
   readonly resolvers?: Readonly<Record<string, Callee<ResolverBody, ResolverAnswer | undefined> | ChatModelOptions>>
   /** Detectors by the names that `meaning` rules use. */
   readonly detectors?: Readonly<Record<string, Callee<DetectorBody, DetectorAnswer> | ChatModelOptions>>
-  /** By the names that decisions use. Their answers are kept as receipts. */
+  /** Actions by the names that decisions use. Their responses are stored as receipts. */
   readonly actions?: Readonly<Record<string, Callee<ActionBody, Value | undefined>>>
-  /** The address of the console. Notices link to it. */
+  /** The URL of the console, which notifications link to. */
   readonly consoleUrl?: string
   /** Timeouts, retries, and the circuit breaker. */
-  readonly bounds?: Partial<CallBounds>
+  readonly bounds?: Partial<CallLimits>
 }
 
-function wrong(message: string): SkeinError {
+function invalidConflictOption(message: string): SkeinError {
   return new SkeinError('invalid_argument', `conflicts: ${message}`)
 }
 
@@ -78,61 +78,62 @@ export function endpointsOf(options: WorkflowOptions): Endpoints {
     bounds = {},
     consoleUrl,
   } = checkOptions(options, ['targets', 'resolvers', 'detectors', 'actions', 'bounds', 'consoleUrl'])
-  if (consoleUrl !== undefined && !URL.canParse(consoleUrl)) throw wrong('consoleUrl is a URL')
-  if (!Array.isArray(targets)) throw wrong('targets is an array')
+  if (consoleUrl !== undefined && !URL.canParse(consoleUrl)) throw invalidConflictOption('consoleUrl is a URL')
+  if (!Array.isArray(targets)) throw invalidConflictOption('targets is an array')
   for (const [name, value] of Object.entries(
-    checkOptions(bounds, Object.keys(usualCallBounds) as (keyof CallBounds)[]),
+    checkOptions(bounds, Object.keys(defaultCallLimits) as (keyof CallLimits)[]),
   )) {
-    if (!Number.isSafeInteger(value) || (value as number) < 1) throw wrong(`bounds.${name} is a whole number from 1`)
+    if (!Number.isSafeInteger(value) || (value as number) < 1)
+      throw invalidConflictOption(`bounds.${name} is a whole number from 1`)
   }
   for (const name of Object.keys(detectors)) {
     if (name !== '' && name.length <= limits.detectorNameLength) continue
-    throw wrong(`the name of detector "${name}" must have 1 to ${limits.detectorNameLength} characters`)
+    throw invalidConflictOption(`the name of detector "${name}" must have 1 to ${limits.detectorNameLength} characters`)
   }
-  const all = <Parsed>(
-    given: object,
-    what: string,
-    parse: (callee: unknown, what: string) => Parsed,
+  const parseAll = <Parsed>(
+    callees: object,
+    label: string,
+    parse: (callee: unknown, label: string) => Parsed,
   ): Map<string, Parsed> =>
-    new Map(Object.entries(given).map(([name, callee]) => [name, parse(callee, `${what} ${name}`)]))
-  const resolverEndpoints = all(resolvers, 'resolver', modelOrEndpointOf)
-  const detectorEndpoints = all(detectors, 'detector', modelOrEndpointOf)
+    new Map(Object.entries(callees).map(([name, callee]) => [name, parse(callee, `${label} ${name}`)]))
+  const resolverEndpoints = parseAll(resolvers, 'resolver', modelOrEndpointOf)
+  const detectorEndpoints = parseAll(detectors, 'detector', modelOrEndpointOf)
   checkSharedLimits([...resolverEndpoints.values(), ...detectorEndpoints.values()])
   return {
     targets: (targets as readonly TargetOptions[]).map(targetOf),
     resolvers: resolverEndpoints,
     detectors: detectorEndpoints,
-    actions: all(actions, 'action', endpointOf),
+    actions: parseAll(actions, 'action', endpointOf),
     bounds,
     ...(consoleUrl !== undefined && { consoleUrl }),
   }
 }
 
-function targetOf(options: TargetOptions, at: number): NoticeTarget {
-  if (typeof options !== 'object' || options === null) throw wrong('a target is an object')
+function targetOf(options: TargetOptions, at: number): NotificationTarget {
+  if (typeof options !== 'object' || options === null) throw invalidConflictOption('a target is an object')
   const { name = `target-${at}`, ...rest } = options
-  if (typeof name !== 'string' || name === '') throw wrong('the name of a target is a text')
+  if (typeof name !== 'string' || name === '') throw invalidConflictOption('the name of a target is a text')
   if (!('tell' in rest)) return { name, endpoint: endpointOf(rest, name) }
   checkOptions(rest, ['tell'])
   return { name, endpoint: endpointOf(rest.tell, name) }
 }
 
 /** The errors quote neither the key nor the URL, which may contain a secret too. */
-function modelOrEndpointOf(given: unknown, what: string): Endpoint | ChatEndpoint {
-  if (typeof given !== 'object' || given === null || !('model' in given)) return endpointOf(given, what)
-  const options = checkOptions(given as ChatModelOptions, ['url', 'model', 'key', 'tokensPerDay'])
+function modelOrEndpointOf(input: unknown, label: string): Endpoint | ChatEndpoint {
+  if (typeof input !== 'object' || input === null || !('model' in input)) return endpointOf(input, label)
+  const options = checkOptions(input as ChatModelOptions, ['url', 'model', 'key', 'tokensPerDay'])
   const { url, model, key, tokensPerDay } = options
   if (typeof url !== 'string' || !URL.canParse(url) || !/^https?:$/.test(new URL(url).protocol)) {
-    throw wrong(`${what}: url must be an http or https URL`)
+    throw invalidConflictOption(`${label}: url must be an http or https URL`)
   }
   if (typeof model !== 'string' || model === '' || model.length > limits.ruleNameLength) {
-    throw wrong(`${what}: model must be a name of 1 to ${limits.ruleNameLength} characters`)
+    throw invalidConflictOption(`${label}: model must be a name of 1 to ${limits.ruleNameLength} characters`)
   }
   if (key !== undefined && (typeof key !== 'string' || !/^[!-~]+$/.test(key))) {
-    throw wrong(`${what}: key must consist of printable ASCII characters without spaces`)
+    throw invalidConflictOption(`${label}: key must consist of printable ASCII characters without spaces`)
   }
   if (!Number.isSafeInteger(tokensPerDay) || tokensPerDay < 1) {
-    throw wrong(`${what}: tokensPerDay must be a whole number from 1, not ${tokensPerDay}`)
+    throw invalidConflictOption(`${label}: tokensPerDay must be a whole number from 1, not ${tokensPerDay}`)
   }
   return { kind: 'chat', ...options }
 }
@@ -143,31 +144,36 @@ function checkSharedLimits(endpoints: readonly (Endpoint | ChatEndpoint)[]): voi
   for (const { model, tokensPerDay } of chats) {
     const other = chats.find((chat) => chat.model === model && chat.tokensPerDay !== tokensPerDay)
     if (other === undefined) continue
-    throw wrong(`model ${model} must have one tokensPerDay, not ${tokensPerDay} and ${other.tokensPerDay}`)
+    throw invalidConflictOption(
+      `model ${model} must have one tokensPerDay, not ${tokensPerDay} and ${other.tokensPerDay}`,
+    )
   }
 }
 
-function endpointOf(given: unknown, what: string): Endpoint {
-  if (typeof given === 'function') return { kind: 'function', call: given as (body: never) => unknown }
-  if (typeof given !== 'object' || given === null) throw wrong(`${what} is a function, or has a url or a command`)
-  if ('command' in given) {
-    const { command } = checkOptions(given as CommandOptions, ['command'])
-    const isGood = Array.isArray(command) && command.length > 0 && command.every((word) => typeof word === 'string')
-    if (!isGood || !isAbsolute(command[0] as string)) {
-      throw wrong(`${what}: a command is a list of texts, an absolute path first`)
+function endpointOf(input: unknown, label: string): Endpoint {
+  if (typeof input === 'function') return { kind: 'function', call: input as (body: never) => unknown }
+  if (typeof input !== 'object' || input === null)
+    throw invalidConflictOption(`${label} is a function, or has a url or a command`)
+  if ('command' in input) {
+    const { command } = checkOptions(input as CommandOptions, ['command'])
+    const isValid = Array.isArray(command) && command.length > 0 && command.every((word) => typeof word === 'string')
+    if (!isValid || !isAbsolute(command[0] as string)) {
+      throw invalidConflictOption(`${label}: a command is a list of texts, an absolute path first`)
     }
     return { kind: 'command', command: command as readonly string[] }
   }
-  const { url, secret, allowPrivate = false } = checkOptions(given as WebhookOptions, ['url', 'secret', 'allowPrivate'])
+  const { url, secret, allowPrivate = false } = checkOptions(input as WebhookOptions, ['url', 'secret', 'allowPrivate'])
   if (typeof url !== 'string' || !URL.canParse(url) || !/^https?:$/.test(new URL(url).protocol)) {
-    throw wrong(`${what}: its url is https://…`)
+    throw invalidConflictOption(`${label}: its url is https://…`)
   }
   if (secret !== undefined && (typeof secret !== 'string' || secret.length < 16)) {
-    throw wrong(`${what}: a secret is a text of 16 characters or more`)
+    throw invalidConflictOption(`${label}: a secret is a text of 16 characters or more`)
   }
-  if (typeof allowPrivate !== 'boolean') throw wrong(`${what}: allowPrivate is true or false`)
+  if (typeof allowPrivate !== 'boolean') throw invalidConflictOption(`${label}: allowPrivate is true or false`)
   if (!allowPrivate && isPrivateUrl(url)) {
-    throw wrong(`${what}: ${new URL(url).host} is on this host or in its own network: set allowPrivate to true`)
+    throw invalidConflictOption(
+      `${label}: ${new URL(url).host} is on this host or in its own network: set allowPrivate to true`,
+    )
   }
   return { kind: 'webhook', url, secret, allowPrivate }
 }

@@ -1,33 +1,33 @@
 /**
- * The public API for the conflicts of a node: list them with their evidence, watch changes, and decide. Cases are read
- * from their entries on request, so even a hundred thousand of them take no memory.
+ * The public API for a node's conflicts: list them with their evidence, watch for changes, and decide them. Cases are
+ * read from their entries on demand, so even a hundred thousand take no memory.
  */
 import { compareUtf8 } from '../../base/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import { valueIn } from '../../base/msgpack.ts'
+import { tryDecodeValue } from '../../base/msgpack.ts'
 import { checkOptions } from '../../base/options.ts'
 import { sameDot } from '../../crdt/merge-cell.ts'
 import { timeToMs } from '../../crdt/clock.ts'
 import type { Dot } from '../../crdt/dot.ts'
 import { caseType } from '../../conflicts/record/case-type.ts'
-import { isOver, settledBy, type CaseDecision } from '../../conflicts/record/case.ts'
+import { isCaseFinished, closingDecision, type CaseDecision } from '../../conflicts/record/case.ts'
 import type { Choice } from '../../conflicts/record/choice.ts'
-import { foremostBranches, type Conflict } from '../../conflicts/decide/evidence.ts'
+import { selectTopBranches, type Conflict } from '../../conflicts/decide/evidence.ts'
 import { isReservedAgent, type WorkflowDeclaration } from '../../conflicts/decide/policy.ts'
 import type { Purge } from '../../replica/purge-record.ts'
 import { roundOf } from '../../conflicts/record/case-queue.ts'
 import { checkChoice, checkRevision } from '../../conflicts/decide/resolve.ts'
 import type { Durability } from '../../base/rows.ts'
 import { isObject } from '../../base/value.ts'
-import { isSameSet, type RuleDeclaration, type RuleSet } from '../../conflicts/rule-set.ts'
+import { isSameRuleSet, type RuleDeclaration, type RuleSet } from '../../conflicts/rule-set.ts'
 import { caseIdOf, caseKey } from '../../conflicts/keys.ts'
-import { AuditCheck, auditHead, auditLines, auditPages, pageLines } from '../../conflicts/record/audit.ts'
+import { AuditVerifier, auditHead, auditLines, auditPages, pageLines } from '../../conflicts/record/audit.ts'
 import type { AuditLine, AuditReport } from '../../conflicts/record/audit.ts'
 import type { ConflictEvent } from '../../conflicts/record/case-events.ts'
 import type { Conflicts } from '../../conflicts/conflicts.ts'
 import type { QueueChange } from '../../conflicts/decide/space-cases.ts'
-import { reasonIn } from '../../conflicts/decide/questions.ts'
+import { escalationReason } from '../../conflicts/decide/questions.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import type { Committed } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
@@ -37,13 +37,13 @@ import { nextTurn } from '../storage/commits.ts'
 import { Receipt } from '../api/receipt.ts'
 import { checkKey, checkName, checkSettings } from '../../crdt/handles/settings.ts'
 import type { SkeinNode } from '../node.ts'
-import { byDueTime, filterOf, wantedState, type ConflictOptions } from './conflict-filter.ts'
+import { byDueTime, filterOf, requestedState, type ConflictOptions } from './conflict-filter.ts'
 import { ConflictTally } from './tally.ts'
 import { EventReader } from '../../base/waiting/event-reader.ts'
 import { raiseSchema, type RaiseArguments } from './raise-options.ts'
 import { raiseCase } from '../../conflicts/meaning/raise.ts'
-import { raised } from '../../conflicts/rules/meaning.ts'
-import { check, listOf, object, text, whole, type ValueOf } from '../../base/schema.ts'
+import { agentRaisedRule } from '../../conflicts/rules/meaning.ts'
+import { check, listOf, object, string, integer, type ValueOf } from '../../base/schema.ts'
 
 interface ConflictScan {
   readonly behind?: { readonly space: string; readonly id: string } | undefined
@@ -95,27 +95,27 @@ export interface ConflictHistoryItem extends HistoryItem {
 export type ConflictView = Conflict & { readonly history: readonly ConflictHistoryItem[] }
 
 /**
- * Events are missing, because the reader was too slow or a snapshot brought many conflicts at once. List the conflicts
- * instead.
+ * Events were skipped, because the reader was too slow or a snapshot delivered many conflicts at once. List the
+ * conflicts to catch up.
  */
 export interface ConflictGap {
   readonly change: 'gap'
 }
 
 export const conflictsStatus = object({
-  space: text,
-  open: whole,
-  settled: whole,
-  pending: { ...whole, description: 'Found here, but not yet in a case that all nodes have.' },
-  missed: { ...whole, description: 'Comparisons that could not be made.' },
-  rulesVersion: whole,
-  rules: listOf(text),
+  space: string,
+  open: integer,
+  settled: integer,
+  pending: { ...integer, description: 'Found here, but not yet in a case that all nodes have.' },
+  missed: { ...integer, description: 'Comparisons that could not be made.' },
+  rulesVersion: integer,
+  rules: listOf(string),
   notEvaluated: {
-    ...listOf(text),
+    ...listOf(string),
     description: 'Rules that this node cannot evaluate: newer, suspended, or with a function that it lacks.',
   },
   'decided?': {
-    ...object({ policy: whole, person: whole, agent: whole }),
+    ...object({ policy: integer, person: integer, agent: integer }),
     description: 'With `since`: how many conflicts policies, people and agents have settled.',
   },
 })
@@ -123,16 +123,16 @@ export interface ConflictsStatus extends ValueOf<typeof conflictsStatus> {}
 
 type Decider = NonNullable<ConflictEvent['by']>
 
-/** An action that can undo something outside. */
+/** An action that can compensate for an external effect. */
 export interface ActionStatus {
   readonly name: string
-  /** This node can run it. Otherwise a policy names it, and another node may have it. */
+  /** Whether this node can run it. If not, a policy names it and another node may have it. */
   readonly here: boolean
 }
 
 export interface StatsOptions {
   readonly space?: string
-  /** Also count who settled conflicts from this time on, in wall-clock milliseconds. */
+  /** Also counts conflicts closed since this wall-clock time in milliseconds, by kind of decider. */
   readonly since?: number
 }
 
@@ -144,7 +144,7 @@ export interface AuditOptions {
   readonly id?: string
 }
 
-/** The rules that raise conflicts in a space, and the workflow that settles them. */
+/** The rules that raise conflicts in a space, and the escalation policy that resolves them. */
 export interface SpaceRules extends WorkflowDeclaration {
   /** 0 if no rules were declared, so that the default rules apply. */
   readonly version: number
@@ -180,17 +180,17 @@ class ConflictWatch extends EventReader<ConflictEvent | ConflictGap> {
 
 const callOptions = ['space', 'agent', 'reason', 'durability'] as const
 const raiseOptions = [...callOptions, 'keys', 'dots', 'severity'] as const
-/** The number of history items before the first branch, and in total. Guesses: one screen, and enough context. */
+/** The number of history items before the first branch, and in total. Untuned: enough context, and one screen. */
 const itemsBefore = 10
 const itemsAround = 50
 /**
- * The number of entries whose history is read, and of branches for which `seenBy` is computed. An entry reads the log
- * once, and a branch up to once for each origin. Guesses.
+ * Maximum entries whose history is read, and maximum branches for which `seenBy` is computed. Each entry costs one log
+ * scan, and each branch up to one per origin. Untuned.
  */
-const keysAround = 8
-const branchesAround = 8
-/** How many open conflicts are read in one turn of the event loop. A guess: some milliseconds. */
-const atOnce = 64
+const maxHistoryKeys = 8
+const maxHistoryBranches = 8
+/** Open conflicts read per event loop tick. Untuned: a few milliseconds of work. */
+const conflictsPerTick = 64
 
 export class NodeConflicts {
   readonly #node: SkeinNode
@@ -204,12 +204,12 @@ export class NodeConflicts {
     this.#conflicts = node.machine.conflicts
   }
 
-  /** Conflicts with their evidence, sorted by the name of the space and then by id, or as `sort` says. */
+  /** Lists conflicts with their evidence, ordered by space name and then id unless `sort` is given. */
   async *list(options: ConflictOptions = {}): AsyncGenerator<Conflict, void, void> {
-    const wanted = filterOf(options)
+    const matches = filterOf(options)
     const sorted: Conflict[] = []
     for await (const conflict of this.scan(options)) {
-      if (!wanted(conflict)) continue
+      if (!matches(conflict)) continue
       if (options.sort === undefined) yield conflict
       else sorted.push(conflict)
     }
@@ -217,22 +217,22 @@ export class NodeConflicts {
   }
 
   /**
-   * @internal All conflicts that may match, in the same order, after the position `behind`. `id` may be the beginning
-   * of an id.
+   * @internal Yields all conflicts that may match, in the same order, after the cursor `behind`. `id` may be an id
+   * prefix.
    */
   async *scan(
     options: ConflictOptions,
     { behind, id = '', mayKnow = () => true }: ConflictScan = {},
   ): AsyncGenerator<Conflict, void, void> {
-    const isOpen = wantedState(options) === 'open'
-    const spaces = this.#spaces(options.space).toSorted((one, other) => compareUtf8(one.name, other.name))
-    for (const each of spaces) {
-      if (!mayKnow(each.name)) continue
-      const order = behind === undefined ? 1 : compareUtf8(each.name, behind.space)
+    const isOpen = requestedState(options) === 'open'
+    const spaces = this.#spaces(options.space).toSorted((a, b) => compareUtf8(a.name, b.name))
+    for (const space of spaces) {
+      if (!mayKnow(space.name)) continue
+      const order = behind === undefined ? 1 : compareUtf8(space.name, behind.space)
       if (order < 0) continue
       const from = order === 0 ? behind?.id : undefined
-      const ids = isOpen ? this.#open(each, from) : this.#ids(each, from, { id })
-      for await (const conflict of this.#all(each, ids, from)) if (conflict.id.startsWith(id)) yield conflict
+      const ids = isOpen ? this.#open(space, from) : this.#ids(space, from, { id })
+      for await (const conflict of this.#all(space, ids, from)) if (conflict.id.startsWith(id)) yield conflict
     }
   }
 
@@ -245,42 +245,42 @@ export class NodeConflicts {
   }
 
   /**
-   * The changes of the conflict's entries around the conflict, oldest first, as far back as this node's log goes. Each
-   * item says which branches had seen it.
+   * Returns the changes to the conflict's entries around the time of the conflict, oldest first, as far back as this
+   * node's log reaches. Each item lists the branches that had seen it.
    */
   async history(id: string, options: { readonly space?: string } = {}): Promise<readonly ConflictHistoryItem[]> {
     const conflict = this.get(id, options)
-    return conflict === undefined ? [] : this.#around(conflict)
+    return conflict === undefined ? [] : this.#historyAround(conflict)
   }
 
-  async #around({ space: name, keys, branches }: Conflict): Promise<readonly ConflictHistoryItem[]> {
+  async #historyAround({ space: name, keys, branches }: Conflict): Promise<readonly ConflictHistoryItem[]> {
     const [space] = this.#spaces(name) as [Space]
     const isBranch = (dot: Dot): boolean => branches.some((branch) => sameDot(branch.dot, dot))
     const all: (HistoryItem & { readonly key: string })[] = []
-    for (const key of keys.slice(0, keysAround)) {
+    for (const key of keys.slice(0, maxHistoryKeys)) {
       const { items } = await this.#node.history(space, key)
       for (const item of items) all.push({ key, ...item })
     }
-    all.sort((one, other) => one.at - other.at)
+    all.sort((a, b) => a.at - b.at)
     const first = all.findIndex(({ dot }) => isBranch(dot))
     const from = first < 0 ? Math.max(0, all.length - itemsAround) : Math.max(0, first - itemsBefore)
     const items = all.slice(from, from + itemsAround)
     const origins = [...new Set(items.map(({ dot }) => dot.origin))]
-    const knew = foremostBranches(branches, branchesAround).map(({ dot }) => {
+    const branchContexts = selectTopBranches(branches, maxHistoryBranches).map(({ dot }) => {
       const upTo = new Map(origins.map((origin) => [origin, this.#conflicts.of(space).sawUpTo(dot, origin)]))
       return { dot, saw: ({ origin, seq }: Dot): boolean => seq <= (upTo.get(origin) ?? 0) }
     })
     return items.map((item) => ({
       ...item,
       isBranch: isBranch(item.dot),
-      seenBy: knew.filter(({ saw }) => saw(item.dot)).map(({ dot }) => dot),
+      seenBy: branchContexts.filter(({ saw }) => saw(item.dot)).map(({ dot }) => dot),
     }))
   }
 
   /**
-   * Reports a contradiction that no rule has found. The result of the receipt is the id of the conflict, which follows
-   * from the entries and their writes: reporting the same again, on any node, adds a reason to the same conflict. Such a
-   * conflict holds no entries, and only a policy that names the rule `raised` acts on it.
+   * Reports a contradiction that no rule detected. The receipt's result is the conflict id, which is derived from the
+   * entries and their writes, so reporting it again on any node adds a reason to the same conflict. Such a conflict
+   * does not block its entries, and only a policy that names the rule `raised` acts on it.
    */
   raise(options: RaiseOptions): Receipt<string> {
     const { space: name, keys: named, dots, severity, ...settings } = checkOptions(options, raiseOptions)
@@ -290,10 +290,10 @@ export class NodeConflicts {
     const node = this.#node
     const { agent, durability } = this.#writer(settings)
     const head = {
-      rule: raised.name,
-      kind: raised.name,
-      severity: severity ?? raised.severity,
-      decides: raised.decides,
+      rule: agentRaisedRule.name,
+      kind: agentRaisedRule.name,
+      severity: severity ?? agentRaisedRule.severity,
+      decides: agentRaisedRule.decides,
     }
     const report = { ...head, keys, dots, agent, verdict: { reason: settings.reason } }
     const cases = this.#conflicts.cases(node.replica.read(space))
@@ -313,21 +313,26 @@ export class NodeConflicts {
   }
 
   /**
-   * Acknowledges a conflict, so that others see that somebody has noticed it, and no policy settles it. This lasts
-   * until the conflict is settled and opens again.
+   * Acknowledges a conflict, which shows others that it has been seen and stops policies from resolving it. This lasts
+   * until the conflict is closed and reopens.
    */
   ack(id: string, options: ConflictCall = {}): Receipt {
-    return this.#say(id, checkOptions(options, callOptions), 'acknowledge', (known) => ({ round: roundOf(known) }))
+    return this.#updateTriage(id, checkOptions(options, callOptions), 'acknowledge', (stored) => ({
+      round: roundOf(stored),
+    }))
   }
 
-  /** Assigns the conflict to an owner. While it has one, no policy settles it. */
+  /** Assigns the conflict to an owner. While it has one, no policy resolves it. */
   assign(id: string, options: AssignOptions): Receipt {
     const { to, ...rest } = checkOptions(options, ['to', ...callOptions])
     if (to !== null) checkName(to, 'agent name', limits.agentBytes)
-    return this.#say(id, rest, 'assign', () => ({ to: to ?? undefined }))
+    return this.#updateTriage(id, rest, 'assign', () => ({ to: to ?? undefined }))
   }
 
-  /** Postpones the conflict: until then it is not overdue, nobody is notified, and no policy settles it. */
+  /**
+   * Postpones the conflict. Until the snooze ends, it is not overdue, sends no notifications, and no policy resolves
+   * it.
+   */
   snooze(id: string, options: SnoozeOptions): Receipt {
     const { untilMs, forMs, ...rest } = checkOptions(
       options as ConflictCall & Partial<Record<'untilMs' | 'forMs', number>>,
@@ -339,7 +344,7 @@ export class NodeConflicts {
       throw new SkeinError('invalid_argument', 'untilMs or forMs: one of them, a whole number of milliseconds from 0')
     }
     if (until > nowMs + limits.ttlMs) throw new SkeinError('invalid_argument', 'snooze: that is too far away')
-    return this.#say(id, rest, 'snooze', (known) => ({ until, round: roundOf(known) }))
+    return this.#updateTriage(id, rest, 'snooze', (stored) => ({ until, round: roundOf(stored) }))
   }
 
   /** Proposes a decision. The proposal is recorded, and nothing else changes. */
@@ -354,14 +359,14 @@ export class NodeConflicts {
     if (confidence !== undefined && !(confidence >= 0 && confidence <= 1)) {
       throw new SkeinError('invalid_argument', 'confidence is a number from 0 to 1')
     }
-    return this.#say(id, rest, 'propose', (known) => {
-      checkRevision(known, revision)
-      checkChoice(known, choice)
+    return this.#updateTriage(id, rest, 'propose', (stored) => {
+      checkRevision(stored, revision)
+      checkChoice(stored, choice)
       return { proposal: { choice, revision, confidence } }
     })
   }
 
-  #say(id: string, call: ConflictCall, name: QueueChange['name'], args: QueueChange['args']): Receipt {
+  #updateTriage(id: string, call: ConflictCall, name: QueueChange['name'], args: QueueChange['args']): Receipt {
     return this.#write(id, call, (space, agent, reason, nowMs) =>
       this.#conflicts.cases(space).changeQueue(id, { name, args, agent, reason }, nowMs),
     )
@@ -374,12 +379,14 @@ export class NodeConflicts {
   ): Receipt {
     const node = this.#node
     const { agent, reason, durability } = this.#writer(settings)
-    const found = this.#spaces(space).find((each) => this.#conflicts.cases(node.replica.read(each)).read(checkId(id)))
-    if (found === undefined) throw new SkeinError('unknown_conflict', `there is no conflict ${id}`, { id })
-    return this.#receipt(found, { ...write(found, agent, reason, node.now()), result: undefined }, durability)
+    const target = this.#spaces(space).find((candidate) =>
+      this.#conflicts.cases(node.replica.read(candidate)).read(checkId(id)),
+    )
+    if (target === undefined) throw new SkeinError('unknown_conflict', `there is no conflict ${id}`, { id })
+    return this.#receipt(target, { ...write(target, agent, reason, node.now()), result: undefined }, durability)
   }
 
-  /** Validates who writes and how, and checks that the node takes writes. */
+  /** Validates the write settings, and checks that the node accepts writes. */
   #writer(settings: Omit<ConflictCall, 'space'>): {
     agent: string
     reason: string | undefined
@@ -418,10 +425,10 @@ export class NodeConflicts {
 
   /** Counts conflicts, and lists the rules that are not evaluated. This reads all conflicts. */
   async stats(options: StatsOptions = {}): Promise<readonly ConflictsStatus[]> {
-    const found: ConflictsStatus[] = []
+    const statuses: ConflictsStatus[] = []
     const { space: only, since } = checkOptions(options, ['space', 'since'])
     for (const space of this.#spaces(only)) {
-      // A conflict whose case is written meanwhile is found below.
+      // A conflict whose case is written meanwhile is picked up below.
       const open = new Set(
         this.#conflicts.cases(space).pending.filter((id) => this.#conflicts.cases(space).read(id)?.state === 'open'),
       )
@@ -429,7 +436,7 @@ export class NodeConflicts {
       let settled = 0
       for await (const id of this.#ids(space)) if (!open.has(id)) settled++
       const { rules, version } = this.#conflicts.of(space).rules.set
-      found.push({
+      statuses.push({
         space: space.name,
         open: open.size,
         settled,
@@ -439,12 +446,12 @@ export class NodeConflicts {
         ...(since !== undefined && { decided: await this.#decided(space, since) }),
       })
     }
-    return found
+    return statuses
   }
 
   async #decided(space: Space, sinceMs: number): Promise<Readonly<Record<Decider, number>>> {
     const counts = { policy: 0, person: 0, agent: 0 }
-    const read = (entry: StoredEntry): CaseDecision | undefined => settledBy(entry.cells(caseType.id))
+    const read = (entry: StoredEntry): CaseDecision | undefined => closingDecision(entry.cells(caseType.id))
     for await (const decision of this.#node.scans.entries(space, caseKey(''), '', read)) {
       if (decision === undefined || timeToMs(decision.time) < sinceMs) continue
       counts[this.#conflicts.of(space).deciderOf(decision.agent)]++
@@ -458,8 +465,8 @@ export class NodeConflicts {
   }
 
   /**
-   * The audit log: what this node has found, received, decided and done about conflicts and things outside, oldest first. It has a limited
-   * length.
+   * Yields the audit log, oldest first: what this node has detected, received, decided and done about conflicts and
+   * external resources. The log's length is bounded.
    */
   async *audit(options: AuditOptions = {}): AsyncGenerator<AuditLine, void, void> {
     const { after = 0, space, id } = checkOptions(options, ['after', 'space', 'id'])
@@ -477,8 +484,8 @@ export class NodeConflicts {
   }
 
   /**
-   * A page of the audit log, the newest line first. `before`: only lines before the one with this number, or before the end if it is 0.
-   * After very many lines the page ends early, perhaps empty.
+   * Returns a page of the audit log, newest first, of the lines numbered below `before` (0 means from the end). After
+   * scanning `limits.pageScanned` lines, the page ends early and may be empty.
    */
   async auditBefore(
     before: number,
@@ -507,7 +514,7 @@ export class NodeConflicts {
   /** Verifies the audit log: each line continues the previous line, and no line was changed, removed or inserted. */
   async verifyAudit(): Promise<AuditReport> {
     using snapshot = await this.#auditRows()
-    const check = new AuditCheck(auditHead(snapshot), this.#node.id)
+    const check = new AuditVerifier(auditHead(snapshot), this.#node.id)
     for await (const rows of snapshot.range(auditPages())) {
       await this.#node.mayWorkLong()
       for (const [key, page] of rows) check.take(key, page)
@@ -517,9 +524,9 @@ export class NodeConflicts {
 
   /** The rules of a space, in the form in which they can be declared again. */
   rules(space: string): SpaceRules {
-    const [found] = this.#spaces(space) as [Space]
-    const { version, rules, notEvaluated, bytes } = this.#conflicts.of(found).rules.set
-    const declared = valueIn(bytes)
+    const [target] = this.#spaces(space) as [Space]
+    const { version, rules, notEvaluated, bytes } = this.#conflicts.of(target).rules.set
+    const declared = tryDecodeValue(bytes)
     return {
       ...(isObject(declared) && (declared['workflow'] as WorkflowDeclaration | undefined)),
       version,
@@ -537,7 +544,10 @@ export class NodeConflicts {
     }
   }
 
-  /** @internal Declares the rules given by a program that opens the space. Existing rules of a newer version are kept. */
+  /**
+   * @internal Declares the rules supplied by the application that opens the space. Existing rules of a newer version
+   * are kept.
+   */
   declare(space: Space, rules: RuleSet, agent: string = this.#node.settings.agent): void {
     const node = this.#node
     node.writable()
@@ -546,15 +556,15 @@ export class NodeConflicts {
   }
 
   /**
-   * @internal Would `declare` accept these rules, or are they declared already? Other rules of the same or a newer
-   * version are kept.
+   * @internal Reports whether `declare` would accept these rules or they are already declared. Different rules of the
+   * same or a newer version take precedence.
    */
   takes(space: Space, rules: RuleSet): boolean {
-    const present = this.#conflicts.of(space).rules.set
-    return present.version < rules.version || isSameSet(present, rules)
+    const current = this.#conflicts.of(space).rules.set
+    return current.version < rules.version || isSameRuleSet(current, rules)
   }
 
-  /** @internal A snapshot may have brought cases without an event for each. */
+  /** @internal Signals a gap to all watches, because a snapshot may have added cases without individual events. */
   merged(): void {
     for (const watch of this.#watches) watch.skip()
   }
@@ -570,9 +580,9 @@ export class NodeConflicts {
     this.#conflicts.of(space).purged(purge)
     // No events report cases that were purged, or what remains of them, so update the tally here.
     for (const id of purge.keys.flatMap((key) => caseIdOf(key) ?? [])) {
-      const left = this.#conflicts.cases(space).evidence(id, this.#node.now())
-      if (left?.state === 'open')
-        this.tally.open(space.name, id, { ...left, ...reasonIn(left), sinceMs: left.raisedAt })
+      const remaining = this.#conflicts.cases(space).evidence(id, this.#node.now())
+      if (remaining?.state === 'open')
+        this.tally.open(space.name, id, { ...remaining, ...escalationReason(remaining), sinceMs: remaining.raisedAt })
       else this.tally.settled(space.name, id)
     }
   }
@@ -582,29 +592,29 @@ export class NodeConflicts {
     for (const watch of this.#watches) watch.close()
   }
 
-  /** The ids of recorded conflicts, in order. `id` limits them to a prefix, `isOpen` to conflicts that are not over. */
+  /** Yields the ids of recorded conflicts in order. `id` filters by prefix, and `isOpen` omits closed conflicts. */
   async *#ids(
     space: Space,
-    behind: string = '',
+    afterId: string = '',
     { id = '', isOpen = false }: { readonly id?: string; readonly isOpen?: boolean } = {},
   ): AsyncGenerator<string, void, void> {
-    const after = behind === '' ? '' : caseKey(behind)
+    const after = afterId === '' ? '' : caseKey(afterId)
     const read = (entry: StoredEntry): string | undefined =>
-      isOpen && isOver(entry.cells(caseType.id)) ? undefined : (caseIdOf(entry.key) ?? '')
-    for await (const each of this.#node.scans.entries(space, caseKey(id), after, read))
-      if (each !== undefined) yield each
+      isOpen && isCaseFinished(entry.cells(caseType.id)) ? undefined : (caseIdOf(entry.key) ?? '')
+    for await (const caseId of this.#node.scans.entries(space, caseKey(id), after, read))
+      if (caseId !== undefined) yield caseId
   }
 
-  /** The ids of open conflicts. Once the tally knows them, settled conflicts cost nothing. */
-  async *#open(space: Space, behind: string = ''): AsyncGenerator<string, void, void> {
-    // Wait for one turn, so that the events of earlier writes reach the tally.
+  /** Yields the ids of open conflicts. Once the tally is complete, closed conflicts cost nothing. */
+  async *#open(space: Space, afterId: string = ''): AsyncGenerator<string, void, void> {
+    // Wait one tick, so that the events of earlier writes reach the tally.
     await nextTurn()
     const open = this.tally.ids(space.name)
-    if (open === undefined) return yield* this.#ids(space, behind, { isOpen: true })
+    if (open === undefined) return yield* this.#ids(space, afterId, { isOpen: true })
     let count = 0
     for (const id of open) {
-      if (id <= behind) continue
-      if (++count % atOnce === 0) await nextTurn()
+      if (id <= afterId) continue
+      if (++count % conflictsPerTick === 0) await nextTurn()
       this.#node.readable()
       if (space.deleted) return
       yield id
@@ -612,9 +622,9 @@ export class NodeConflicts {
   }
 
   /** Yields the conflicts with these ids, and all findings that are in no case yet, sorted by id. */
-  async *#all(space: Space, ids: AsyncIterable<string>, behind: string = ''): AsyncGenerator<Conflict, void, void> {
+  async *#all(space: Space, ids: AsyncIterable<string>, afterId: string = ''): AsyncGenerator<Conflict, void, void> {
     const cases = this.#conflicts.cases(space)
-    const waiting = cases.pending.filter((id) => id > behind).sort()
+    const waiting = cases.pending.filter((id) => id > afterId).sort()
     let next = 0
     const evidence = (id: string): Iterable<Conflict> => {
       const conflict = cases.evidence(id, this.#node.now())

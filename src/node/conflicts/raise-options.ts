@@ -1,13 +1,13 @@
 /** The arguments of `conflicts.raise`, which are the same in the library, over HTTP and on the stream. */
 import { limits } from '../../base/limits.ts'
-import { listOf, object, oneOf, text, type ValueOf } from '../../base/schema.ts'
+import { listOf, object, oneOf, string, type ValueOf } from '../../base/schema.ts'
 import { dot } from '../../conflicts/record/choice.ts'
 import { severities } from '../../conflicts/rules/rule.ts'
 
 export const raiseFields = {
-  space: text,
+  space: string,
   keys: {
-    ...listOf(text),
+    ...listOf(string),
     minItems: 1,
     maxItems: limits.raisedKeys,
     description: 'The entries that contradict each other.',
@@ -18,7 +18,7 @@ export const raiseFields = {
     maxItems: limits.caseBranches,
     description: 'The writes that contradict each other. By default, the newest live writes of each entry.',
   },
-  reason: { ...text, minLength: 1, description: 'Why they contradict each other.' },
+  reason: { ...string, minLength: 1, description: 'Why they contradict each other.' },
   'severity?': oneOf(severities, '`medium` by default.'),
 }
 export const raiseSchema = object(raiseFields)

@@ -7,21 +7,21 @@ import { ConflictsByKey } from '../../conflicts/record/conflicts-by-key.ts'
 import type { Severity } from '../../conflicts/rules/rule.ts'
 import type { ConflictEvent } from '../../conflicts/record/case-events.ts'
 
-interface Opened extends Pick<ConflictEvent, 'rule' | 'severity' | 'keys' | 'why'> {
+interface OpenedConflict extends Pick<ConflictEvent, 'rule' | 'severity' | 'keys' | 'why'> {
   readonly sinceMs: number
 }
 
-interface Open {
+interface TallyEntry {
   readonly rule: string
   readonly severity: Severity
-  /** Why a question is asked. Undefined for other conflicts. */
+  /** Why a task was escalated. Undefined for other conflicts. */
   readonly why: string | undefined
   /** Whole seconds fit into a small integer, which needs no heap object. */
   readonly sinceSeconds: number
 }
 
 interface OpenInSpace {
-  readonly byId: Map<string, Open>
+  readonly byId: Map<string, TallyEntry>
   readonly byKey: ConflictsByKey
   /** Sorted ids. Undefined until they are requested, and again after a change. */
   ids: readonly string[] | undefined
@@ -29,7 +29,7 @@ interface OpenInSpace {
 
 export class ConflictTally {
   readonly #spaces = new Map<string, OpenInSpace>()
-  /** The running search for open conflicts in each space. Undefined once the search is complete: the tally then has all open conflicts. */
+  /** The running scan for open conflicts in each space. Undefined once it has finished and the tally is complete. */
   readonly #searches = new Map<string, symbol | undefined>()
 
   /** Starts a search for all open conflicts. Call the returned function when it is complete. */
@@ -48,8 +48,8 @@ export class ConflictTally {
     }
   }
 
-  /** Adds an open conflict, or updates it. The time since when it is open does not change. */
-  open(space: string, id: string, { rule, severity, sinceMs, keys, why }: Opened): void {
+  /** Adds or updates an open conflict. An update keeps the original opening time. */
+  open(space: string, id: string, { rule, severity, sinceMs, keys, why }: OpenedConflict): void {
     let open = this.#spaces.get(space)
     if (open === undefined)
       this.#spaces.set(space, (open = { byId: new Map(), byKey: new ConflictsByKey(), ids: undefined }))
@@ -95,7 +95,7 @@ export class ConflictTally {
     return counts
   }
 
-  /** For each severity, since when the oldest conflict has been open. */
+  /** Returns the opening time of the oldest open conflict of each severity. */
   oldest(): ReadonlyMap<Severity, number> {
     const oldest = new Map<Severity, number>()
     for (const { severity, sinceSeconds } of this.#all()) {
@@ -104,7 +104,7 @@ export class ConflictTally {
     return oldest
   }
 
-  /** The open questions of tasks by why they are asked: their number, and since when the oldest has been open. */
+  /** Returns the open task escalations by reason: their count, and when the oldest was opened. */
   questions(): ReadonlyMap<string, { readonly count: number; readonly sinceMs: number }> {
     const questions = new Map<string, { count: number; sinceMs: number }>()
     for (const { why, sinceSeconds } of this.#all()) {
@@ -115,7 +115,7 @@ export class ConflictTally {
     return questions
   }
 
-  *#all(): Generator<Open> {
+  *#all(): Generator<TallyEntry> {
     for (const { byId } of this.#spaces.values()) yield* byId.values()
   }
 }

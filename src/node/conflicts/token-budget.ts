@@ -5,14 +5,14 @@
  * The replicated budget type is not used: it belongs to one space, where every agent with write access could refill it.
  */
 import { digestOf } from '../../base/digest.ts'
-import { encodeValue, valueIn } from '../../base/msgpack.ts'
-import { listIn } from '../../base/value.ts'
+import { encodeValue, tryDecodeValue } from '../../base/msgpack.ts'
+import { asList } from '../../base/value.ts'
 import { localKey } from '../../replica/row-keys.ts'
-import { RejectedForGood } from '../outgoing/endpoint.ts'
+import { NonRetryableError } from '../outgoing/endpoint.ts'
 
 const dayMs = 86_400_000
 
-/** The call does not fit into what is left of the day's tokens, and was not made. */
+/** The call would exceed the day's remaining tokens, and was not made. */
 export class BudgetExhausted extends Error {}
 
 export interface BudgetHost {
@@ -36,7 +36,7 @@ export class TokenBudget {
     this.#tokensPerDay = tokensPerDay
     this.#rowKey = localKey(`tokens/${digestOf(model)}`)
     const row = host.get(this.#rowKey)
-    const [day = 0, spentTokens = 0] = listIn(row && valueIn(row))
+    const [day = 0, spentTokens = 0] = asList(row && tryDecodeValue(row))
     this.#day = Number(day)
     this.#spentTokens = Number(spentTokens)
   }
@@ -44,7 +44,7 @@ export class TokenBudget {
   /** Returns a function that replaces the reservation by the tokens that the call used. Throws `BudgetExhausted`. */
   async reserve(tokens: number): Promise<(usedTokens: number) => void> {
     const limit = this.#tokensPerDay
-    if (tokens > limit) throw new RejectedForGood(`the call may take ${tokens} tokens, but tokensPerDay is ${limit}`)
+    if (tokens > limit) throw new NonRetryableError(`the call may take ${tokens} tokens, but tokensPerDay is ${limit}`)
     // A clock that goes back does not begin a new day.
     const day = Math.max(this.#day, Math.floor(this.#host.now() / dayMs))
     if (day > this.#day) this.#spentTokens = 0

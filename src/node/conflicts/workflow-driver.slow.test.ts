@@ -18,9 +18,9 @@ import { openNode } from '../open/open.ts'
 import { defineSpace } from '../api/define-space.ts'
 import type { SkeinNode } from '../node.ts'
 import { isPublic } from '../outgoing/address.ts'
-import { BreakerOpen, EndpointCaller, usualCallBounds, type CallBounds } from '../outgoing/caller.ts'
+import { BreakerOpen, EndpointCaller, defaultCallLimits, type CallLimits } from '../outgoing/caller.ts'
 import { WorkflowDriver, noEndpoints, type Endpoints, type NoticeBody, type WorkflowHost } from './workflow-driver.ts'
-import { RejectedForGood, callEndpoint, type Endpoint } from '../outgoing/endpoint.ts'
+import { NonRetryableError, callEndpoint, type Endpoint } from '../outgoing/endpoint.ts'
 import { endpointsOf } from './job-options.ts'
 import { ConflictTally } from './tally.ts'
 import { SpaceCases } from '../../conflicts/decide/space-cases.ts'
@@ -30,7 +30,7 @@ const { clash } = meetingOver({
   transport: () => openWsTransport({ listen: ['ws://127.0.0.1:0'] }),
 })
 
-const quick: CallBounds = { ...usualCallBounds, timeoutMs: 20_000, backoffMs: 1, backoffMostMs: 5, attempts: 4 }
+const quick: CallLimits = { ...defaultCallLimits, timeoutMs: 20_000, backoffMs: 1, backoffMostMs: 5, attempts: 4 }
 
 interface Heard {
   readonly headers: IncomingHttpHeaders
@@ -62,7 +62,7 @@ function ok(response: ServerResponse): void {
   response.end('{"ok":true}')
 }
 
-async function calling(endpoint: Endpoint, bounds: CallBounds = quick): Promise<unknown> {
+async function calling(endpoint: Endpoint, bounds: CallLimits = quick): Promise<unknown> {
   return new EndpointCaller(endpoint, bounds, Date.now).call('key-1', { hello: 1 }, new AbortController().signal)
 }
 
@@ -115,7 +115,7 @@ test('[M24] a failed call is retried under the same key, and a refused one is no
     response.statusCode = 404
     response.end()
   })
-  await expect(calling({ ...webhook, url: never })).rejects.toThrow(RejectedForGood)
+  await expect(calling({ ...webhook, url: never })).rejects.toThrow(NonRetryableError)
   expect(asked).toHaveLength(1)
 })
 

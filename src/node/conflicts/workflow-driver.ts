@@ -1,36 +1,36 @@
 /**
- * Notifies targets of conflicts, for the whole fleet. `conflicts/decide/conflict-jobs.ts` decides which node does what; this file follows it and
- * reports the outcome. No job begins before the record that assigns it to this node is on disk. Resolvers and actions are tasks: see
- * `outside-work.ts`.
+ * Sends conflict notifications to targets on behalf of the whole fleet. `conflicts/decide/conflict-jobs.ts` assigns
+ * jobs to nodes; this driver executes them and reports the outcome. No job starts before the record that assigns it to
+ * this node is durable. Resolvers and actions run as tasks; see `outside-work.ts`.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { digestOf } from '../../base/digest.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { caseType } from '../../conflicts/record/case-type.ts'
-import { isOver, keysOf } from '../../conflicts/record/case.ts'
+import { isCaseFinished, keysOf } from '../../conflicts/record/case.ts'
 import type { Choice } from '../../conflicts/record/choice.ts'
 import type { Conflict } from '../../conflicts/decide/evidence.ts'
-import { groupNotices, usualNoticeBounds } from '../../conflicts/decide/notice-groups.ts'
-import type { NoticeBounds, Period } from '../../conflicts/decide/notice-groups.ts'
+import { groupNotifications, defaultNotificationLimits } from '../../conflicts/decide/notice-groups.ts'
+import type { NotificationLimits, NotificationPeriod } from '../../conflicts/decide/notice-groups.ts'
 import { caseIdOf } from '../../conflicts/keys.ts'
 import type { Conflicts, WorkflowEvent } from '../../conflicts/conflicts.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
-import { jobKey, type Abilities, type ConflictJob } from '../../conflicts/decide/conflict-jobs.ts'
+import { jobKey, type ConflictCapabilities, type ConflictJob } from '../../conflicts/decide/conflict-jobs.ts'
 import type { JobOutcome } from '../../conflicts/record/marks.ts'
-import { reasonIn } from '../../conflicts/decide/questions.ts'
+import { escalationReason } from '../../conflicts/decide/questions.ts'
 import type { CandidatePair } from '../../conflicts/meaning/candidates.ts'
 import type { Passage } from '../../conflicts/meaning/passages.ts'
 import type { ChatModelOptions } from './chat-model.ts'
 import type { Space } from '../../replica/space.ts'
 import { systemPrefix } from '../../replica/system-keys.ts'
 import type { ConflictHistoryItem, ConflictView } from './node-conflicts.ts'
-import { EndpointCaller, usualCallBounds, type CallBounds } from '../outgoing/caller.ts'
+import { EndpointCaller, defaultCallLimits, type CallLimits } from '../outgoing/caller.ts'
 import type { Endpoint } from '../outgoing/endpoint.ts'
 import { ConcurrencyLimit } from '../concurrency-limit.ts'
 import type { ConflictTally } from './tally.ts'
 
-export interface NoticeTarget {
+export interface NotificationTarget {
   readonly name: string
   readonly endpoint: Endpoint
 }
@@ -40,19 +40,19 @@ export interface ChatEndpoint extends ChatModelOptions {
 }
 
 export interface Endpoints {
-  /** The first target is notified first. The next one follows if the conflict is not settled in time. */
-  readonly targets: readonly NoticeTarget[]
+  /** The first target is notified first. The next one follows if the conflict is not resolved in time. */
+  readonly targets: readonly NotificationTarget[]
   readonly resolvers: ReadonlyMap<string, Endpoint | ChatEndpoint>
   readonly detectors: ReadonlyMap<string, Endpoint | ChatEndpoint>
   readonly actions: ReadonlyMap<string, Endpoint>
-  readonly bounds?: Partial<CallBounds>
+  readonly bounds?: Partial<CallLimits>
   readonly consoleUrl?: string
-  readonly storm?: NoticeBounds
+  readonly storm?: NotificationLimits
 }
 
 export const noEndpoints: Endpoints = { targets: [], resolvers: new Map(), detectors: new Map(), actions: new Map() }
 
-export function abilitiesOf({ targets, resolvers, detectors, actions }: Endpoints): Abilities {
+export function capabilitiesOf({ targets, resolvers, detectors, actions }: Endpoints): ConflictCapabilities {
   return {
     targets: targets.length,
     resolvers: new Set(resolvers.keys()),
@@ -72,14 +72,14 @@ export interface JobReport {
   readonly why?: string
 }
 
-/** The notice for a target: a single conflict with all its evidence, or a summary of many similar conflicts. */
+/** The notification sent to a target: one conflict with all its evidence, or a summary of many similar conflicts. */
 export type NoticeBody = {
   readonly target: string
   readonly level: number
   readonly dedupKey: string
-  /** What happened, for a chat. Slack and Mattermost show it, and refuse a notice without it. */
+  /** A chat message describing the event. Slack and Mattermost display it, and reject a notification without it. */
   readonly text: string
-  /** Where people decide it, if the node knows the address of the console. */
+  /** A link to the page for deciding it, if the node knows the console's URL. */
   readonly url?: string
 } & (
   | { readonly event: 'conflict'; readonly conflict: ConflictView }
@@ -88,17 +88,17 @@ export type NoticeBody = {
       readonly rule: string
       readonly group: string
       readonly count: number
-      readonly conflicts: readonly BriefConflict[]
+      readonly conflicts: readonly ConflictSummary[]
     }
 )
 
-type BriefConflict = Pick<Conflict, 'space' | 'id' | 'says' | 'severity' | 'keys' | 'duplicateRisk' | 'dueAt'>
+type ConflictSummary = Pick<Conflict, 'space' | 'id' | 'says' | 'severity' | 'keys' | 'duplicateRisk' | 'dueAt'>
 
-/** The request to a resolver. The resolver answers with a choice and its confidence. */
+/** The request to a resolver, which responds with a choice and its confidence. */
 export interface ResolverBody {
   readonly event: 'resolve'
   readonly resolver: string
-  /** With the values that are too long for a stored case, if the entries or the log still have them. */
+  /** Includes values too long for a stored case, if the entries or the log still have them. */
   readonly conflict: ConflictView
   /** The passages of texts that the branches edited. */
   readonly passages: readonly Passage[]
@@ -125,10 +125,7 @@ export interface ResolverAnswer {
   readonly reason?: string
 }
 
-/**
- * The request to an action that compensates for something. The action must take effect only once for each key, however
- * often it is called.
- */
+/** The request to a compensating action. The action must be idempotent per `key`, since it may be called repeatedly. */
 export interface ActionBody {
   readonly event: 'compensate'
   readonly action: string
@@ -159,10 +156,10 @@ export interface WorkflowHost {
   detect(space: Space): void
 }
 
-/** Concurrent calls of each kind. A guess. */
-const atOnce = 4
+/** Maximum concurrent notification calls. Untuned. */
+const maxConcurrentCalls = 4
 /** The delay before the outcome of a job is written again after a failure. */
-const writeAgainMs = 1_000
+const writeRetryMs = 1_000
 
 export class WorkflowDriver {
   readonly #host: WorkflowHost
@@ -170,21 +167,20 @@ export class WorkflowDriver {
   readonly #targets: readonly {
     readonly name: string
     readonly caller: EndpointCaller
-    readonly periods: Map<string, Period>
+    readonly periods: Map<string, NotificationPeriod>
   }[]
   /**
-   * Notices to send, by the key of their job. The key prevents duplicates when this node takes over a job that it
-   * already holds.
+   * Notifications to send, by job key. The key prevents duplicates when this node takes over a job that it already has.
    */
   #waiting = new Map<string, ConflictJob>()
   #flushTimer: NodeJS.Timeout | undefined
-  readonly #line = new ConcurrencyLimit(atOnce)
+  readonly #concurrency = new ConcurrencyLimit(maxConcurrentCalls)
 
   constructor(host: WorkflowHost) {
     this.#host = host
     const { targets, bounds } = host.endpoints
-    const all = { ...usualCallBounds, ...bounds }
-    const caller = (endpoint: Endpoint): EndpointCaller => new EndpointCaller(endpoint, all, () => host.now())
+    const callLimits = { ...defaultCallLimits, ...bounds }
+    const caller = (endpoint: Endpoint): EndpointCaller => new EndpointCaller(endpoint, callLimits, () => host.now())
     this.#targets = targets.map(({ name, endpoint }) => ({ name, caller: caller(endpoint), periods: new Map() }))
   }
 
@@ -192,7 +188,7 @@ export class WorkflowDriver {
     if (event.kind === 'survey') void this.#survey(event.space)
     else if (event.kind === 'outside') this.#host.outside(event.space)
     else if (event.kind === 'detect') this.#host.detect(event.space)
-    else void this.#set(event.job, event.batch)
+    else void this.#enqueue(event.job, event.batch)
   }
 
   /** Unfinished jobs are done after the next start, or by other nodes. */
@@ -204,41 +200,43 @@ export class WorkflowDriver {
   /** Checks every case in a space for jobs that are due. Afterwards the tally of open conflicts is complete. */
   async #survey(space: Space): Promise<void> {
     const { conflicts, tally } = this.#host
-    const found = tally.search(space.name)
+    const finishSearch = tally.search(space.name)
     this.#host.buildIndexes(space)
     try {
-      const caseIn = (entry: StoredEntry): string | undefined => {
+      const readCaseId = (entry: StoredEntry): string | undefined => {
         space.entries.hasSystemRow(entry.key)
         const id = caseIdOf(entry.key)
-        // Skip settled cases, unless the tally still lists a case as open: a snapshot may have settled it.
-        return id === undefined || (!tally.has(space.name, id) && isOver(entry.cells(caseType.id))) ? undefined : id
+        // Skip closed cases, unless the tally still lists one as open: a snapshot may have closed it.
+        return id === undefined || (!tally.has(space.name, id) && isCaseFinished(entry.cells(caseType.id)))
+          ? undefined
+          : id
       }
-      for await (const id of this.#host.entries(space, systemPrefix, caseIn)) {
+      for await (const id of this.#host.entries(space, systemPrefix, readCaseId)) {
         if (id === undefined) continue
-        const known = conflicts.cases(space).read(id)
-        if (known === undefined) continue
-        const { rule, severity } = known
-        if (known.state === 'settled') tally.settled(space.name, id)
+        const stored = conflicts.cases(space).read(id)
+        if (stored === undefined) continue
+        const { rule, severity } = stored
+        if (stored.state === 'settled') tally.settled(space.name, id)
         else
           tally.open(space.name, id, {
             rule,
             severity,
-            ...reasonIn(known),
-            sinceMs: conflicts.cases(space).handling(known, this.#host.now()).raisedAt,
-            keys: keysOf(known),
+            ...escalationReason(stored),
+            sinceMs: conflicts.cases(space).handling(stored, this.#host.now()).raisedAt,
+            keys: keysOf(stored),
           })
-        conflicts.jobs.look(space, id, known)
+        conflicts.jobs.look(space, id, stored)
       }
       space.entries.knowSystem()
-      found()
+      finishSearch()
       this.#host.step()
     } catch (error) {
-      // The node closes, or the space was deleted.
+      // The node is closing, or the space was deleted.
       if (!(error instanceof SkeinError)) throw error
     }
   }
 
-  async #set(job: ConflictJob, batch: number): Promise<void> {
+  async #enqueue(job: ConflictJob, batch: number): Promise<void> {
     if (batch > 0) {
       this.#host.wrote(batch)
       try {
@@ -259,24 +257,24 @@ export class WorkflowDriver {
     this.#flushTimer.unref()
   }
 
-  /** Sends all waiting notices that are due. */
+  /** Sends all waiting notifications that are due. */
   #flush(): void {
     if (this.#stop.signal.aborted) return
     const nowMs = performance.now()
-    const { storm = usualNoticeBounds } = this.#host.endpoints
+    const { storm = defaultNotificationLimits } = this.#host.endpoints
     const later: ConflictJob[] = []
     let wakeAt = Infinity
     for (const [level, jobs] of Map.groupBy(this.#waiting.values(), (job) => job.level)) {
       const target = this.#targets[level]
       if (target === undefined) continue
       const waiting = jobs.map((job) => ({ id: job.id, group: `${job.space} ${job.group}`, job }))
-      const out = groupNotices(waiting, target.periods, nowMs, storm)
+      const out = groupNotifications(waiting, target.periods, nowMs, storm)
       later.push(...out.later.map(({ job }) => job))
       wakeAt = Math.min(wakeAt, out.wakeAt)
       for (const items of out.batches) {
         for (let at = 0; at < items.length; at += limits.noticeConflicts) {
-          const some = items.slice(at, at + limits.noticeConflicts).map(({ job }) => job)
-          void this.#line.run(() => (this.#stop.signal.aborted ? undefined : this.#notify(level, some)))
+          const batch = items.slice(at, at + limits.noticeConflicts).map(({ job }) => job)
+          void this.#concurrency.run(() => (this.#stop.signal.aborted ? undefined : this.#notify(level, batch)))
         }
       }
     }
@@ -289,23 +287,23 @@ export class WorkflowDriver {
     const { jobs: machine } = this.#host.conflicts
     const own = jobs.filter((job) => machine.isOwn(job))
     if (target === undefined || own.length === 0) return
-    // A conflict that was settled and reopened during the wait appears twice.
+    // A conflict that was closed and reopened during the wait appears twice.
     const byId = new Map(own.map((job) => [job.id, job]))
-    const left = [...byId.values()].flatMap((job) => this.#evidence(job) ?? []).filter(isToTell)
-    await this.#job(target.name, own, async (signal) => {
-      const [conflict, ...others] = left
-      // All conflicts were settled in the meantime.
+    const conflicts = [...byId.values()].flatMap((job) => this.#evidence(job) ?? []).filter(needsNotification)
+    await this.#runJobs(target.name, own, async (signal) => {
+      const [conflict, ...others] = conflicts
+      // All the conflicts were closed in the meantime.
       if (conflict === undefined) return { kind: 'done', result: 'settled' }
-      const url = this.#linkTo(left)
-      const text = [chatText(left), ...(url === undefined ? [] : [url])].join('\n')
+      const url = this.#linkTo(conflicts)
+      const text = [chatText(conflicts), ...(url === undefined ? [] : [url])].join('\n')
       const about = { target: target.name, level, text, ...(url !== undefined && { url }) }
       const body: NoticeBody =
         others.length === 0
           ? { event: 'conflict', ...about, dedupKey: conflict.id, conflict: await this.#viewOf(conflict) }
-          : { event: 'conflicts', ...about, ...briefly(own[0] as ConflictJob, left) }
+          : { event: 'conflicts', ...about, ...summarize(own[0] as ConflictJob, conflicts) }
       // If this node cannot reach the target, another node may.
-      const mayGoOn = (): boolean => !target.caller.isBroken && own.some((job) => machine.isOwn(job))
-      await target.caller.call(digestOf(own.map(({ id, name }) => `${id} ${name}`)), body, signal, mayGoOn)
+      const shouldRetry = (): boolean => !target.caller.isBroken && own.some((job) => machine.isOwn(job))
+      await target.caller.call(digestOf(own.map(({ id, name }) => `${id} ${name}`)), body, signal, shouldRetry)
       return { kind: 'done', result: target.name }
     })
   }
@@ -313,13 +311,13 @@ export class WorkflowDriver {
   #linkTo([first, ...others]: readonly Conflict[]): string | undefined {
     const { consoleUrl } = this.#host.endpoints
     if (consoleUrl === undefined || first === undefined) return undefined
-    const place =
+    const route =
       others.length > 0 ? 'inbox' : `conflict/${first.id}?${new URLSearchParams({ space: first.space }).toString()}`
-    return `${consoleUrl.replace(/\/*$/, '/')}#/${place}`
+    return `${consoleUrl.replace(/\/*$/, '/')}#/${route}`
   }
 
-  /** Carries out jobs and records the outcome. If that fails, they are retried for ever. */
-  async #job(
+  /** Executes jobs and records the outcome. Jobs that fail are retried indefinitely. */
+  async #runJobs(
     name: string,
     jobs: readonly ConflictJob[],
     work: (signal: AbortSignal) => Promise<JobOutcome>,
@@ -352,7 +350,7 @@ export class WorkflowDriver {
         return host.step()
       } catch (error) {
         if (!(error instanceof SkeinError)) throw error
-        await sleep(writeAgainMs, undefined, { signal }).catch(() => undefined)
+        await sleep(writeRetryMs, undefined, { signal }).catch(() => undefined)
       }
     }
   }
@@ -368,39 +366,44 @@ export class WorkflowDriver {
 }
 
 /** Whether the conflict is open, or its decision has not taken full effect. */
-function isToTell({ state, compensations, missing }: Conflict): boolean {
+function needsNotification({ state, compensations, missing }: Conflict): boolean {
   return (
     state === 'open' ||
     missing.some(({ what }) => what === 'action') ||
-    compensations.some((one) => one.state === 'failed')
+    compensations.some((compensation) => compensation.state === 'failed')
   )
 }
 
-/** A text names so many conflicts, and says so much about each. A guess: what people read in a chat. */
-const mostNamed = 5
+/**
+ * Maximum conflicts listed in a chat message, and the maximum length of each line. Untuned: about what a person reads
+ * in a chat.
+ */
+const maxListed = 5
 const lineLength = 500
 
 function chatText(conflicts: readonly Conflict[]): string {
-  const named = conflicts.slice(0, mostNamed).map(({ space, summary }) => cut(`${space}: ${summary}`, lineLength))
+  const named = conflicts
+    .slice(0, maxListed)
+    .map(({ space, summary }) => truncateText(`${space}: ${summary}`, lineLength))
   const others = conflicts.length - named.length
   const text = [...named, ...(others > 0 ? [`and ${others} more`] : [])].join('\n')
-  // In Slack, `<!channel>` would call everybody, and an entry may have any name.
+  // In Slack, `<!channel>` would notify the whole channel, and an entry can have any name.
   return text.replaceAll('&', '&amp;').replaceAll('<', '&lt;').replaceAll('>', '&gt;')
 }
 
 /** The summary of several conflicts of one kind. */
-function briefly(
+function summarize(
   { rule, group }: ConflictJob,
   conflicts: readonly Conflict[],
 ): Pick<NoticeBody & { readonly event: 'conflicts' }, 'dedupKey' | 'rule' | 'group' | 'count' | 'conflicts'> {
-  const briefs = conflicts.map(({ space, id, says, severity, keys, duplicateRisk, dueAt }) => {
+  const summaries = conflicts.map(({ space, id, says, severity, keys, duplicateRisk, dueAt }) => {
     return { space, id, says, severity, keys, duplicateRisk, dueAt }
   })
   const dedupKey = digestOf(conflicts.map(({ id }) => id).sort())
-  return { dedupKey, rule, group, count: conflicts.length, conflicts: briefs }
+  return { dedupKey, rule, group, count: conflicts.length, conflicts: summaries }
 }
 
-/** Shortens untrusted text. An incomplete surrogate pair could not be stored, so it is replaced. */
-export function cut(text: string, most: number): string {
-  return text.slice(0, most).toWellFormed()
+/** Truncates untrusted text. A split surrogate pair could not be stored, so it is replaced. */
+export function truncateText(text: string, maxLength: number): string {
+  return text.slice(0, maxLength).toWellFormed()
 }

@@ -1,22 +1,25 @@
 /**
- * The way to the arbiter. Nothing is asked until the storage has proven that it refuses the second of two writes. `src/tasks/fleet-arbiter.ts`
- * decides whether it belongs to this fleet.
+ * The node's arbiter client. It sends no request until the storage has proven that it enforces conditional writes.
+ * `src/tasks/fleet-arbiter.ts` decides whether the arbiter belongs to this fleet.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Arbiter } from '../arbiter/arbiter.ts'
-import { examine, faultOf, type Examination } from '../arbiter/check.ts'
+import { examine, findArbiterFault, type Examination } from '../arbiter/check.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { FleetArbiter, noAnswer } from '../../tasks/fleet-arbiter.ts'
 import type { Announcement, FleetArbiterHost, Pause, Reply, ArbiterRequest } from '../../tasks/fleet-arbiter.ts'
-import { perform } from '../../base/waiting/perform.ts'
-import { object, oneOf, text, whole, type ValueOf } from '../../base/schema.ts'
+import { runOperation } from '../../base/waiting/perform.ts'
+import { object, oneOf, string, integer, type ValueOf } from '../../base/schema.ts'
 
 export interface ArbiterSource {
-  /** For people. Without secrets. */
+  /** A display name, without secrets. */
   readonly name: string
-  /** It is the bucket through which the members converge. So it belongs to this fleet, and is checked when a task first needs it. */
+  /**
+   * Whether this is the bucket through which the members converge. It then belongs to this fleet, and is checked when a
+   * task first needs it.
+   */
   readonly isFleetBucket?: boolean
-  /** `memberArbiter` opens the arbiter that a node of the fleet keeps. */
+  /** `memberArbiter` opens an arbiter hosted by a node of the fleet. */
   open(memberArbiter: (node: string) => Arbiter): Promise<OpenArbiter> | OpenArbiter
 }
 
@@ -24,7 +27,7 @@ type OpenArbiter = Arbiter & Partial<AsyncDisposable>
 
 interface CheckedArbiterHost extends Omit<FleetArbiterHost, 'name' | 'isFleetBucket'> {
   readonly source: ArbiterSource
-  /** How long to wait for an answer. */
+  /** The response timeout. */
   readonly answerMs: number
   memberArbiter(node: string): Arbiter
   now(): number
@@ -35,27 +38,29 @@ interface CheckedArbiterHost extends Omit<FleetArbiterHost, 'name' | 'isFleetBuc
 }
 
 export const arbiterStatus = object({
-  name: { ...text, description: 'Its address, without secrets.' },
+  name: { ...string, description: 'Its address, without secrets.' },
   state: oneOf(
     ['up', 'away', 'closed'],
     '`away`: it does not answer. `closed`: this node must not use it. Exclusive work waits then.',
   ),
-  sinceMs: whole,
-  'why?': text,
-  'waiting?': { ...whole, description: 'Exclusive tasks that could go on if it answered.' },
+  sinceMs: integer,
+  'why?': string,
+  'waiting?': { ...integer, description: 'Exclusive tasks that could go on if it answered.' },
 })
 export interface ArbiterStatus extends ValueOf<typeof arbiterStatus> {}
 
-/** How soon a check is repeated that has failed. A guess: people who correct something look at once whether it helped. */
-const checkAgainMs = 2_000
+/**
+ * The delay before a failed check is repeated. Untuned: an operator who fixes the problem checks the result right away.
+ */
+const recheckMs = 2_000
 
 export class CheckedArbiter implements AsyncDisposable {
   readonly fleet: FleetArbiter
   readonly #host: CheckedArbiterHost
   #engine: Promise<OpenArbiter> | undefined
-  #told: ArbiterStatus['state'] = 'up'
+  #reportedState: ArbiterStatus['state'] = 'up'
   /** Why the storage cannot be an arbiter. */
-  #unfit: SkeinError | undefined
+  #unsupported: SkeinError | undefined
   #proof: Promise<void> | undefined
   #provedMs = -Infinity
   #state: { readonly isUp: boolean; readonly sinceMs: number; readonly why?: string }
@@ -71,9 +76,9 @@ export class CheckedArbiter implements AsyncDisposable {
     return this.#host.source.name
   }
 
-  /** Why exclusive work is closed here. */
+  /** Why this node cannot run exclusive tasks, if so. */
   get refusal(): SkeinError | undefined {
-    return this.#unfit ?? this.fleet.refusal
+    return this.#unsupported ?? this.fleet.refusal
   }
 
   get status(): ArbiterStatus {
@@ -82,10 +87,10 @@ export class CheckedArbiter implements AsyncDisposable {
     return { name: this.name, state, sinceMs, ...(why !== undefined && { why }) }
   }
 
-  /** Performs an operation of the arbiter or of claims. */
+  /** Runs an arbiter or lock operation. */
   async perform<T>(operation: Generator<ArbiterRequest | Pause | Announcement, T, unknown>): Promise<T> {
     try {
-      return await perform(operation, (output) =>
+      return await runOperation(operation, (output) =>
         output.kind === 'time'
           ? sleep(output.ms, undefined, { ref: false })
           : output.kind === 'announce'
@@ -94,17 +99,17 @@ export class CheckedArbiter implements AsyncDisposable {
       )
     } finally {
       const { status } = this
-      if (status.state !== this.#told) this.#host.changed(status)
-      this.#told = status.state
+      if (status.state !== this.#reportedState) this.#host.changed(status)
+      this.#reportedState = status.state
     }
   }
 
-  /** Throws `noAnswer` if nobody knows what came of the request. */
+  /** Executes a request. Throws `noAnswer` if its outcome is unknown. */
   async answer(request: ArbiterRequest): Promise<Reply> {
     try {
       const engine = await this.#proven()
       const { key } = request
-      return await this.#ask<Reply>(() =>
+      return await this.#request<Reply>(() =>
         request.kind === 'read' ? engine.read(key) : engine.write(key, request.value, request.version),
       )
     } catch {
@@ -114,24 +119,24 @@ export class CheckedArbiter implements AsyncDisposable {
 
   #timed(engine: Arbiter): Arbiter {
     return {
-      read: (key) => this.#ask(() => engine.read(key)),
-      write: (key, value, version) => this.#ask(() => engine.write(key, value, version)),
+      read: (key) => this.#request(() => engine.read(key)),
+      write: (key, value, version) => this.#request(() => engine.write(key, value, version)),
     }
   }
 
-  /** One request, with a timeout: an engine may wait for ever. */
-  async #ask<T>(request: () => Promise<T>): Promise<T> {
+  /** Sends one request with a timeout, since a backend may wait forever. */
+  async #request<T>(request: () => Promise<T>): Promise<T> {
     const { answerMs } = this.#host
     const timeout = new AbortController()
-    const late = sleep(answerMs, undefined, { signal: timeout.signal, ref: false }).then(() => {
+    const timedOut = sleep(answerMs, undefined, { signal: timeout.signal, ref: false }).then(() => {
       throw new SkeinError('arbiter_away', `${this.name} has not answered for ${answerMs / 1_000} s`)
     })
-    late.catch(() => undefined)
+    timedOut.catch(() => undefined)
     try {
-      const answer = await Promise.race([request(), late])
+      const response = await Promise.race([request(), timedOut])
       this.#host.asked('answered')
       if (!this.#state.isUp) this.#state = { isUp: true, sinceMs: this.#host.now() }
-      return answer
+      return response
     } catch (error) {
       this.#host.asked('failed')
       const why = (error as Error).message
@@ -145,15 +150,15 @@ export class CheckedArbiter implements AsyncDisposable {
 
   #open(): Promise<OpenArbiter> {
     this.#engine ??= Promise.resolve(this.#host.source.open((node) => this.#host.memberArbiter(node)))
-    // A missing package can be installed, and the next try finds it.
+    // Do not cache a failure: a missing package may be installed before the next attempt.
     this.#engine.catch(() => (this.#engine = undefined))
     return this.#engine
   }
 
   async #proven(): Promise<Arbiter> {
-    if (this.#unfit !== undefined && performance.now() - this.#provedMs >= checkAgainMs) this.#proof = undefined
+    if (this.#unsupported !== undefined && performance.now() - this.#provedMs >= recheckMs) this.#proof = undefined
     this.#proof ??= this.#prove().catch((error: unknown) => {
-      if (error instanceof SkeinError && error.code !== 'arbiter_away') this.#unfit = error
+      if (error instanceof SkeinError && error.code !== 'arbiter_away') this.#unsupported = error
       else this.#proof = undefined
       throw error
     })
@@ -164,11 +169,11 @@ export class CheckedArbiter implements AsyncDisposable {
   async #prove(): Promise<void> {
     this.#provedMs = performance.now()
     const engine = this.#timed(await this.#open())
-    // Each git server compares the tip of a ref, and takes few pushes.
-    const fault = this.name.startsWith('git:') ? undefined : await faultOf(engine, `check/${this.#host.node}`)
-    const what = `${this.name} cannot be the arbiter: ${fault}. Use storage with conditional writes`
-    if (fault !== undefined) throw new SkeinError('arbiter_unfit', what)
-    this.#unfit = undefined
+    // Git remotes are not probed: every git server compares the tip of a ref, and accepts only a low rate of pushes.
+    const fault = this.name.startsWith('git:') ? undefined : await findArbiterFault(engine, `check/${this.#host.node}`)
+    const message = `${this.name} cannot be the arbiter: ${fault}. Use storage with conditional writes`
+    if (fault !== undefined) throw new SkeinError('arbiter_unfit', message)
+    this.#unsupported = undefined
   }
 
   /** Examines the storage thoroughly, whether or not this node may use it. */
@@ -176,11 +181,14 @@ export class CheckedArbiter implements AsyncDisposable {
     return examine(this.#timed(await this.#open()), `examine/${this.#host.node}`)
   }
 
-  /** An operator says that this storage is the arbiter from now on: a new one, a restored one, or one that has lost its data. */
+  /**
+   * Accepts this storage as the arbiter from now on, at an operator's request: a new one, a restored one, or one that
+   * has lost its data.
+   */
   async accept(isForced: boolean): Promise<void> {
     await this.perform(this.fleet.accept(isForced)).catch((error: unknown) => {
       const { why = 'it gave no answer' } = this.status
-      throw error === noAnswer ? (this.#unfit ?? new SkeinError('arbiter_away', why)) : error
+      throw error === noAnswer ? (this.#unsupported ?? new SkeinError('arbiter_away', why)) : error
     })
   }
 

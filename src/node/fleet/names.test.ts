@@ -1,6 +1,6 @@
 /** Nodes learn what people call the others. */
 import { expect, test } from 'vitest'
-import { placeIn, placeText, releaseIn, versionNumber } from '../../gossip/member-table.ts'
+import { decodeMemberMeta, encodeMemberMeta, decodeRelease, versionNumber } from '../../gossip/member-table.ts'
 import { openNode } from '../open/open.ts'
 
 test('nodes learn the names of others with their zones, and digits tell two of one name apart', async () => {
@@ -22,16 +22,16 @@ test('nodes learn the names of others with their zones, and digits tell two of o
 })
 
 test('the zone of a node that has no name, or of an older one, is the whole text', () => {
-  expect([placeText('eu', ''), placeIn('eu')]).toEqual(['eu', { zone: 'eu', name: '', trouble: '' }])
-  expect(placeIn(placeText('eu', 'oslo'))).toEqual({ zone: 'eu', name: 'oslo', trouble: '' })
+  expect([encodeMemberMeta('eu', ''), decodeMemberMeta('eu')]).toEqual(['eu', { zone: 'eu', name: '', trouble: '' }])
+  expect(decodeMemberMeta(encodeMemberMeta('eu', 'oslo'))).toEqual({ zone: 'eu', name: 'oslo', trouble: '' })
   // Others would ignore a member whose text is too long.
-  expect(placeText('z'.repeat(250), 'oslo-17')).toBe('z'.repeat(250))
+  expect(encodeMemberMeta('z'.repeat(250), 'oslo-17')).toBe('z'.repeat(250))
 })
 
 test('members state the version of Skein that they run beside that of the protocol', () => {
   const protocol = { major: 1, minor: 1 }
   const versions = ['0.2.0', '12.34.56', '999.999.999']
-  expect(versions.map((version) => releaseIn(versionNumber(protocol, version)))).toEqual(versions)
+  expect(versions.map((version) => decodeRelease(versionNumber(protocol, version)))).toEqual(versions)
   expect(Number.isSafeInteger(versionNumber(protocol, '999.999.999'))).toBe(true)
-  expect([versionNumber(protocol, ''), releaseIn(0)]).toEqual([1001, ''])
+  expect([versionNumber(protocol, ''), decodeRelease(0)]).toEqual([1001, ''])
 })

@@ -1,17 +1,19 @@
 /**
- * A node that starts again goes on under its last origin if a peer proves that nobody else has. Otherwise each start would add a writer to every space,
- * which all members remember for good.
+ * Origin resumption. A restarted node reuses its previous origin if a peer confirms that no copy of its data directory
+ * has already done so. Otherwise every start would add a writer to every space, which all members remember permanently.
  *
- * When a node has stopped writing and has stored everything, it asks a peer for a ticket, and keeps it as its last row. At the next start it shows the
- * ticket, which the peer accepts once. So of two copies of a data directory only one goes on, and an earlier state of it never does: its ticket was
- * used. Peers keep tickets in memory only, because a peer that is restored from a backup would accept a used one. Version 0.2 knows no tickets: if it
- * ran on the directory meanwhile, it may have taken over the account of that origin.
+ * Once a stopping node has finished writing and has stored everything, it requests a ticket from a peer and stores it
+ * as its last row. At the next start it presents the ticket, which the peer accepts only once. Of two copies of a data
+ * directory, only one can therefore resume, and an older state of the directory never can, because its ticket is spent.
+ * Peers keep tickets in memory only, since a peer restored from a backup would accept a spent one. Version 0.2 does not
+ * know tickets: if it ran on the directory in between, it may have taken over that origin's budget account.
  *
- * Without a yes, as after a crash, the node writes under a new origin. The model in `test/model-check/ticket.scheduled.test.ts` tries all orders of these steps.
+ * Without a confirmation, as after a crash, the node writes under a new origin. The model in
+ * `test/model-check/ticket.scheduled.test.ts` explores all interleavings of these steps.
  */
 import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { fieldsIn, jsonIn, textIn } from '../../base/value.ts'
+import { asFields, tryParseJson, asString } from '../../base/value.ts'
 import { localKey } from '../../replica/row-keys.ts'
 import { nodeOf } from '../../crdt/dot.ts'
 import type { Input } from '../machine/input-output.ts'
@@ -21,19 +23,19 @@ import type { NodeId } from '../../wire/frame.ts'
 import type { SkeinNode } from '../node.ts'
 
 export const ticketRow: Uint8Array = localKey('ticket')
-/** How long a node waits for a peer when it stops and when it starts. A guess: a few round trips around the world. */
+/** How long a node waits for a peer on stop and on start. Untuned: a few intercontinental round trips. */
 const waitMs = 1_000
-const lookAgainMs = 10
+const pollIntervalMs = 10
 
-/** The side of the peer. */
+/** The issuing peer's side of the protocol. */
 export class IssuedTickets {
   readonly #tickets = new Map<NodeId, string>()
 
-  /** A node that shows nothing gets a new ticket. One that shows its ticket gets a yes, once. */
-  answer(from: NodeId, shown: string, fresh: () => string = randomUUID): string | undefined {
+  /** Issues a new ticket if `presented` is empty. Otherwise returns 'yes' for the valid ticket, once. */
+  answer(from: NodeId, presented: string, fresh: () => string = randomUUID): string | undefined {
     const issued = this.#tickets.get(from)
     this.#tickets.delete(from)
-    if (shown !== '') return shown === issued ? 'yes' : undefined
+    if (presented !== '') return presented === issued ? 'yes' : undefined
     const ticket = fresh()
     this.#tickets.set(from, ticket)
     return ticket
@@ -43,38 +45,41 @@ export class IssuedTickets {
 const peersOf = ({ machine }: SkeinNode): readonly NodeId[] =>
   [...machine.links.peers].flatMap(({ node }) => (machine.holders.buckets.has(node) ? [] : [node]))
 
-async function ask(node: SkeinNode, peer: NodeId, shown: string): Promise<string | undefined> {
-  const asked = node.exclusive.links.ticket(peer, shown).catch(() => undefined)
-  // After a pause of this process, the other half is left.
+async function requestTicket(node: SkeinNode, peer: NodeId, presented: string): Promise<string | undefined> {
+  const response = node.exclusive.links.ticket(peer, presented).catch(() => undefined)
+  // Wait in two halves, so that one half remains after this process has been paused.
   const half = (): Promise<undefined> => sleep(waitMs / 2, undefined, { ref: false })
-  return Promise.race([asked, half().then(half)])
+  return Promise.race([response, half().then(half)])
 }
 
-/** The origins of this node that have written: one more after each run that got no ticket. */
-function countOfOwn({ origin, spaces }: Replica): number {
+/** Counts this node's origins that have written, which grows by one with each run that writes without resuming. */
+function countOwnOrigins({ origin, spaces }: Replica): number {
   const origins = spaces.flatMap(({ vector }) => [...vector.keys()])
-  return new Set(origins.filter((one) => nodeOf(one) === nodeOf(origin))).size
+  return new Set(origins.filter((writer) => nodeOf(writer) === nodeOf(origin))).size
 }
 
-/** The last row of a node that stops. */
+/** Encodes the last row that a stopping node writes. */
 export function encodeTicket(replica: Replica, peer: NodeId, ticket: string): Uint8Array {
   const incarnation = replica.origin.slice(16)
-  return Buffer.from(JSON.stringify({ peer, ticket, incarnation, origins: countOfOwn(replica) }))
+  return Buffer.from(JSON.stringify({ peer, ticket, incarnation, origins: countOwnOrigins(replica) }))
 }
 
-/** Undefined if the node has written since, without a ticket. */
+/** Decodes a stored ticket. Returns undefined if the node has since written under another origin. */
 export function decodeTicket(
   replica: Replica,
-  kept: Uint8Array,
+  row: Uint8Array,
 ): ({ readonly peer: NodeId } & Record<'ticket' | 'incarnation', string>) | undefined {
-  const found = fieldsIn(jsonIn(Buffer.from(kept).toString()))
+  const fields = asFields(tryParseJson(Buffer.from(row).toString()))
   const [peer = '', ticket = '', incarnation = ''] = ['peer', 'ticket', 'incarnation'].map((name) =>
-    textIn(found[name]),
+    asString(fields[name]),
   )
-  return found['origins'] === countOfOwn(replica) ? { peer: peer as NodeId, ticket, incarnation } : undefined
+  return fields['origins'] === countOwnOrigins(replica) ? { peer: peer as NodeId, ticket, incarnation } : undefined
 }
 
-/** Call it after a yes. If the node has written meanwhile, it keeps its new origin. */
+/**
+ * Switches to the previous origin once a peer has confirmed the ticket. A node that has already written keeps its new
+ * origin.
+ */
 export function goOn(replica: Replica, incarnation: string, feed: (input: Input) => void): void {
   const { origin, spaces } = replica
   if (spaces.some(({ vector }) => vector.has(origin))) return
@@ -82,27 +87,27 @@ export function goOn(replica: Replica, incarnation: string, feed: (input: Input)
   replica.retirement.unused(origin)
 }
 
-/** Call it when the node writes nothing more, and the store has everything. */
-export async function keepTicket(node: SkeinNode, store: Store): Promise<void> {
+/** Obtains and stores a ticket. Call it after the last write, once the store has everything. */
+export async function storeTicket(node: SkeinNode, store: Store): Promise<void> {
   const [peer] = peersOf(node)
-  const ticket = peer && store.supports.persistent && (await ask(node, peer, ''))
+  const ticket = peer && store.supports.persistent && (await requestTicket(node, peer, ''))
   if (typeof ticket !== 'string') return
   const batch = store.batch()
   batch.put(ticketRow, encodeTicket(node.replica, peer as NodeId, ticket))
   await store.write(batch, 'disk')
 }
 
-/** Call it before anything is written. */
+/** Redeems the stored ticket, if any, to resume the previous origin. Call it before the first write. */
 export async function useTicket(node: SkeinNode, store: Store): Promise<void> {
   const { replica, network } = node
-  const kept = store.get(ticketRow)
-  if (kept === undefined) return
-  // After a crash it would be shown again, in vain.
+  const row = store.get(ticketRow)
+  if (row === undefined) return
+  // Delete the ticket, or it would be presented again after a crash, to no effect.
   node.wrote(replica.keep(ticketRow, undefined), 'os')
-  const found = decodeTicket(replica, kept)
-  if (found === undefined) return
-  const isLinked = (): boolean => peersOf(node).includes(found.peer)
-  for (let looks = waitMs / lookAgainMs; looks > 0 && !isLinked(); looks--) await sleep(lookAgainMs)
-  if (!isLinked() || (await ask(node, found.peer, found.ticket)) !== 'yes') return
-  goOn(replica, found.incarnation, (input) => network.feed(input))
+  const stored = decodeTicket(replica, row)
+  if (stored === undefined) return
+  const isLinked = (): boolean => peersOf(node).includes(stored.peer)
+  for (let pollsLeft = waitMs / pollIntervalMs; pollsLeft > 0 && !isLinked(); pollsLeft--) await sleep(pollIntervalMs)
+  if (!isLinked() || (await requestTicket(node, stored.peer, stored.ticket)) !== 'yes') return
+  goOn(replica, stored.incarnation, (input) => network.feed(input))
 }

@@ -1,28 +1,29 @@
-/** Sends deltas to peers: new ones at once if the link is idle, otherwise when it is ready again, and older ones on request. */
+/**
+ * Sends deltas to peers: new ones immediately if the link is idle or else once it drains, and older ones on request.
+ */
 import { limits } from '../../base/limits.ts'
 import type { Broadcast, BroadcastOutput } from '../../gossip/broadcast.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import type { Dot, Frame, NodeId, Pull, Run, SpaceId } from '../../wire/frame.ts'
-import type { Figures } from './figures.ts'
-import { pushes, type FreshDelta } from './fresh-delta.ts'
+import type { MetricsHooks } from './figures.ts'
+import { toPushFrames, type FreshDelta } from './fresh-delta.ts'
 import type { Links, Peer } from './links.ts'
 
-/** Bytes of deltas in one answer to a pull. The peer pulls the rest again or gets it through anti-entropy. */
+/** Maximum delta bytes in one response to a pull. The peer pulls the rest or gets it through anti-entropy. */
 const pullBytes = 65_536
 /**
- * Bytes of answers to the pulls of one peer, over all spaces, until its link has drained. Further pulls are dropped; the
- * peer retries them or catches up by anti-entropy. Without this limit, a burst of pulls closes the link as `peer_slow`.
+ * After a pull, this many deltas are sent to the peer without compact encoding. Untuned: by then it knows the writers.
  */
 const maxUndrainedPullBytes = limits.linkWaitingBytes / 8
 /** After a pull, send the peer this many deltas unabbreviated. A guess: by then it knows the writers. */
-const wholesAfterPull = 16
+const fullDeltasAfterPull = 16
 
 interface DeltaSenderConfig {
   readonly replica: Replica
   readonly links: Links
   readonly broadcast: Pick<Broadcast, 'hops'>
-  readonly figures?: Figures
+  readonly figures?: MetricsHooks
 }
 
 export class DeltaSender {
@@ -35,7 +36,7 @@ export class DeltaSender {
     this.#config = config
   }
 
-  /** Do many deltas wait for some peer? */
+  /** Whether any peer has a large backlog. */
   get isBusy(): boolean {
     for (const { queue } of this.#unsent) if (queue.heldBytes > limits.peerQueueBytes / 4) return true
     return false
@@ -49,7 +50,7 @@ export class DeltaSender {
     this.#unsent.delete(peer)
   }
 
-  /** `fresh`: the delta itself, if it may leave before those in the queue. */
+  /** Sends or queues a delta. `fresh` is the delta itself, and is sent directly if the peer's link is free. */
   push({ to, space, dot, sizeBytes }: BroadcastOutput & { readonly kind: 'push' }, fresh?: FreshDelta): void {
     const { links } = this.#config
     const peer = links.peer(to)
@@ -62,9 +63,9 @@ export class DeltaSender {
     this.#unsent.add(peer)
   }
 
-  /** Answers a peer that asks for the deltas after these dots. */
+  /** Serves a pull for the deltas after the given dots. */
   pulled(peer: Peer, { space: id, after }: Pull): void {
-    peer.wholes = wholesAfterPull
+    peer.wholes = fullDeltasAfterPull
     const space = this.#config.replica.byId(id)
     const undrainedBytes = this.#undrainedPullBytes.get(peer) ?? 0
     if (space === undefined || undrainedBytes >= maxUndrainedPullBytes) return
@@ -79,7 +80,7 @@ export class DeltaSender {
     this.#send(peer, this.#framesOf(id, runs))
   }
 
-  /** Sends the queues of all links that are ready. Returns peers whose queue was dropped, which have to catch up. */
+  /** Flushes the queues of all ready links. Returns the peers whose queue was dropped, which must catch up. */
   flush(): readonly Peer[] {
     const behind: Peer[] = []
     for (const peer of this.#unsent) {
@@ -107,7 +108,7 @@ export class DeltaSender {
   }
 
   #framesOf(space: SpaceId, runs: readonly Run[]): Frame[] {
-    return pushes(space, runs, (origin) => this.#config.broadcast.hops(space, origin))
+    return toPushFrames(space, runs, (origin) => this.#config.broadcast.hops(space, origin))
   }
 
   #send(peer: Peer, frames: readonly Frame[]): void {
@@ -123,13 +124,13 @@ export class DeltaSender {
   }
 }
 
-/** The deltas from this one on that may be sent, up to a number and a size. */
-function runOf({ history }: Space, { origin, seq }: Dot, count: number, mostBytes: number): Run {
+/** Returns the run of sendable deltas that starts at this dot, limited by count and size. */
+function runOf({ history }: Space, { origin, seq }: Dot, count: number, maxBytes: number): Run {
   const bodies: Uint8Array[] = []
-  let leftBytes = mostBytes
+  let leftBytes = maxBytes
   for (let next = seq; next < seq + count; next++) {
     const body = history.leaving(origin, next)?.body
-    // The first delta of an answer is sent whatever its size: it may be as large as a frame allows.
+    // The first delta of a response is sent regardless of size, since a delta may be as large as a frame.
     if (body === undefined || (body.length > leftBytes && leftBytes < pullBytes)) break
     bodies.push(body)
     leftBytes -= body.length

@@ -1,30 +1,32 @@
-/** Builds the frames that push deltas to peers, above all a delta that was just written or received. */
+/** Builds the frames that push deltas to peers, chiefly for a delta that was just written or received. */
 import type { Broadcast } from '../../gossip/broadcast.ts'
-import type { Applied } from '../../replica/replica.ts'
-import { briefOf } from '../../wire/brief.ts'
+import type { AppliedDelta } from '../../replica/replica.ts'
+import { encodeCompactDelta } from '../../wire/brief.ts'
 import { encodePacket } from '../../wire/codec.ts'
 import type { Deltas, OriginId, Run, SpaceId } from '../../wire/frame.ts'
 
-/** Use the brief form from this many dots in a delta's context. A guess: it saves 20 bytes per dot. */
-const briefFrom = 4
-/** The same for the first delta of a writer. Its context names all other writers, which may be as new as it is. A guess. */
-const firstBriefFrom = 64
+/** The compact encoding is used from this many dots in a delta's context. Untuned: it saves 20 bytes per dot. */
+const minCompactDots = 4
+/**
+ * The threshold for a writer's first delta, whose context lists all other writers, which may be equally new. Untuned.
+ */
+const minCompactDotsFirst = 64
 
 /** A new delta for all peers whose links are free. It is encoded once, and only if there is such a peer. */
 export class FreshDelta {
-  readonly #applied: Applied
+  readonly #applied: AppliedDelta
   readonly #broadcast: Pick<Broadcast, 'hops'>
-  #whole: Deltas | undefined
-  #brief: Deltas | undefined
+  #fullFrame: Deltas | undefined
+  #compactFrame: Deltas | undefined
   #packets: (Uint8Array | undefined)[] | undefined
 
-  constructor(applied: Applied, broadcast: Pick<Broadcast, 'hops'>) {
+  constructor(applied: AppliedDelta, broadcast: Pick<Broadcast, 'hops'>) {
     this.#applied = applied
     this.#broadcast = broadcast
   }
 
   get frame(): Deltas {
-    return (this.#whole ??= this.#frame(this.#applied.body))
+    return (this.#fullFrame ??= this.#frame(this.#applied.body))
   }
 
   #frame(body: Uint8Array): Deltas {
@@ -34,26 +36,32 @@ export class FreshDelta {
     return { kind: 'deltas', space: space.id, runs: [run], cause: 'push', more: false, hops }
   }
 
-  /** `packed`: compressed, for links where bytes are expensive. `brief`: for peers that can read the brief form. */
-  packet(packed: boolean, brief: boolean): Uint8Array {
-    const at = (packed ? 1 : 0) + (brief ? 2 : 0)
+  /**
+   * Returns the encoded packet. `packed` compresses it, for links where bytes are expensive. `compact` is for peers
+   * that can read the compact encoding.
+   */
+  packet(packed: boolean, compact: boolean): Uint8Array {
+    const at = (packed ? 1 : 0) + (compact ? 2 : 0)
     this.#packets ??= []
-    return (this.#packets[at] ??= encodePacket([brief ? (this.#brief ??= this.#briefly()) : this.frame], { packed }))
+    return (this.#packets[at] ??= encodePacket(
+      [compact ? (this.#compactFrame ??= this.#encodeCompact()) : this.frame],
+      { packed },
+    ))
   }
 
-  #briefly(): Deltas {
+  #encodeCompact(): Deltas {
     const { space, delta, body } = this.#applied
     const { seq, context } = delta
-    if (context.length < (seq === 1 ? firstBriefFrom : briefFrom)) return this.frame
-    // A writer that has just begun may not be known everywhere yet.
+    if (context.length < (seq === 1 ? minCompactDotsFirst : minCompactDots)) return this.frame
+    // A writer that has just started may not be known everywhere yet.
     if (!space.history.ranks.areAsBefore() && seq > 1) return this.frame
-    const brief = briefOf(delta, body, space.history.ranks)
-    return brief === undefined ? this.frame : this.#frame(brief)
+    const compactBody = encodeCompactDelta(delta, body, space.history.ranks)
+    return compactBody === undefined ? this.frame : this.#frame(compactBody)
   }
 }
 
 /** Groups runs into frames, in their order. All runs of a frame have the same hop count. */
-export function pushes(space: SpaceId, runs: readonly Run[], hopsOf: (origin: OriginId) => number): Deltas[] {
+export function toPushFrames(space: SpaceId, runs: readonly Run[], hopsOf: (origin: OriginId) => number): Deltas[] {
   const frames: (Deltas & { readonly runs: Run[] })[] = []
   for (const run of runs) {
     const hops = hopsOf(run.origin)

@@ -1,35 +1,40 @@
-/** The members that hold a space, and whether this node can reach them. */
+/** The replica set of each space, and whether this node can reach its members. */
 import type { Membership } from '../../gossip/membership.ts'
 import type { Member } from '../../gossip/member-table.ts'
-import type { Roster } from '../../gossip/roster.ts'
+import type { NeighbourRings } from '../../gossip/roster.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NodeId, SpaceId } from '../../wire/frame.ts'
 import { bucketIdOf, isBucket } from '../../wire/names.ts'
 import type { Peer } from './links.ts'
 
-export type SpaceHolder = Pick<Member, 'node' | 'address'>
+export type ReplicaMember = Pick<Member, 'node' | 'address'>
 
-interface HoldersHost {
+interface ReplicaSetsHost {
   readonly address: string
   readonly join: readonly string[]
   readonly members: Membership
-  readonly roster: Roster
+  readonly roster: NeighbourRings
   peer(node: NodeId): Peer | undefined
   neighbours(space: SpaceId): readonly NodeId[]
 }
 
-/** After this time, every peer that will hold a new space has said so. A guess: a few round trips across an ocean. */
+/**
+ * By this time, every peer that will replicate a new space has announced it. Untuned: a few transoceanic round trips.
+ */
 const joinsMs = 1_000
 
-export class Holders {
-  readonly #host: HoldersHost
+export class ReplicaSets {
+  readonly #host: ReplicaSetsHost
   readonly ownSpaces: Set<SpaceId> = new Set()
-  /** Buckets that this node joins. They keep deltas and pass them on, but do no work of the fleet, so they are no members of it. */
+  /**
+   * The buckets that this node joins. They store and relay deltas but do none of the fleet's work, so they are not
+   * members.
+   */
   readonly buckets: ReadonlyMap<NodeId, string>
-  /** Spaces announced less than `joinsMs` ago, and when. What peers say they hold may be older than that. */
+  /** Spaces announced less than `joinsMs` ago, with the time. Peers' space lists may predate them. */
   readonly #newSpaces = new Map<SpaceId, number>()
 
-  constructor(host: HoldersHost) {
+  constructor(host: ReplicaSetsHost) {
     this.#host = host
     this.buckets = new Map(host.join.filter(isBucket).map((at) => [bucketIdOf(at), at]))
   }
@@ -46,13 +51,15 @@ export class Holders {
     }
   }
 
-  /** All that keep the space: the members that hold it, and the buckets of this node, also while they cannot be reached. */
-  keepers(space: Space): SpaceHolder[] {
+  /**
+   * Returns everything that stores the space: its replicas, and this node's buckets, even while those are unreachable.
+   */
+  keepers(space: Space): ReplicaMember[] {
     const buckets = [...this.buckets].map(([node, address]) => ({ node, address }))
     return [...this.of(space), ...buckets]
   }
 
-  /** Members that seem alive and that hold the space, as far as is known, or are about to. */
+  /** Returns the members that appear alive and, as far as is known, replicate the space or are about to. */
   of(space: Space): Member[] {
     const isNew = this.#newSpaces.has(space.id) || !this.ownSpaces.has(space.id)
     return [...this.#host.members.members()].filter(
@@ -60,13 +67,15 @@ export class Holders {
     )
   }
 
-  /** Can this node reach that member? A member without an address must have dialled this node, as neighbours do. */
-  reaches(space: Space, { node, address }: SpaceHolder): boolean {
+  /**
+   * Reports whether this node can reach a member. A member without an address must dial this node, as neighbours do.
+   */
+  reaches(space: Space, { node, address }: ReplicaMember): boolean {
     if (address !== '' || this.#host.peer(node) !== undefined) return true
     return this.#host.address !== '' && this.#host.neighbours(space.id).includes(node)
   }
 
-  /** Does that member hold the space? Undefined if it has not said. */
+  /** Reports whether a member replicates the space, or undefined if it has not announced its spaces. */
   holds(space: Space, node: NodeId): boolean | undefined {
     return (this.#host.peer(node)?.spaces ?? this.#host.roster.get(node)?.spaces)?.has(space.id)
   }

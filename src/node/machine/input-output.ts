@@ -1,7 +1,7 @@
-/** Inputs, outputs and events of the machine: its whole interface to the driver that runs it. */
+/** The state machine's inputs, outputs and events: its entire interface to the driver. */
 import type { Prng } from '../../base/prng.ts'
-import type { Figures } from './figures.ts'
-import type { Report, SessionReport, SyncEvent, Bounds } from '../../anti-entropy/output.ts'
+import type { MetricsHooks } from './figures.ts'
+import type { Report, SessionReport, SyncEvent, SyncLimits } from '../../anti-entropy/output.ts'
 import type { Row, RowReader } from '../../base/rows.ts'
 import type { Dot } from '../../crdt/dot.ts'
 import type { Member } from '../../gossip/member-table.ts'
@@ -10,31 +10,31 @@ import type { ConflictEvent } from '../../conflicts/record/case-events.ts'
 import type { WorkflowEvent, ConflictsConfig } from '../../conflicts/conflicts.ts'
 import type { Blocker } from '../../replica/cut.ts'
 import type { ReplicaChange, ReplicaConfig } from '../../replica/replica.ts'
-import type { ArbiterAnswer, ArbiterAsk, MemberState, NodeId } from '../../wire/frame.ts'
+import type { ArbiterResponseFrame, ArbiterRequestFrame, MemberState, NodeId } from '../../wire/frame.ts'
 import type { LinkId, LinkOutput } from './links.ts'
 
 export interface MachineConfig
   extends Omit<ReplicaConfig, 'changed'>, Pick<ConflictsConfig, 'abilities' | 'custom' | 'auditMs'> {
-  /** 16 hexadecimal digits. Nodes of other fleets are refused. */
+  /** 16 hexadecimal digits. Nodes of other fleets are rejected. */
   readonly fleet: string
   /** Where other nodes can dial this one; empty if they cannot. */
   readonly address: string
   /** Addresses of nodes to join at the start. */
   readonly join: readonly string[]
   readonly zone: string
-  /** As people call the node. */
+  /** The node's display name. */
   readonly name?: string
-  /** The version of Skein, for the other members to show. */
+  /** The Skein version, advertised to the other members. */
   readonly release?: string
   /** The other members that pruning waits for; empty if the node is alone. */
   readonly roster: readonly string[]
   readonly random: Prng
   /** Overrides for the default sizes and times of anti-entropy. */
-  readonly bounds?: Partial<Bounds>
-  readonly figures?: Figures
+  readonly bounds?: Partial<SyncLimits>
+  readonly figures?: MetricsHooks
   /** Compress traffic to other zones. Off where packet sizes must not depend on the build of zlib. */
   readonly packs?: boolean
-  /** Does this node want to hold a space that its peers have? */
+  /** Reports whether this node should replicate a space that its peers have. */
   holds(name: string): boolean
 }
 
@@ -49,7 +49,7 @@ export type Input =
   /** The link has ended, or could not be dialled; `why` gives the reason. */
   | { readonly kind: 'closed'; readonly link: LinkId; readonly why?: string }
   | { readonly kind: 'message'; readonly link: LinkId; readonly bytes: Uint8Array }
-  /** Everything sent over the link has left. */
+  /** The link's send buffer is empty. */
   | { readonly kind: 'drained'; readonly link: LinkId }
   | { readonly kind: 'timer' }
   /** This batch is in the store. `durable`: it and all before it are as durable as this node can make them. */
@@ -75,18 +75,21 @@ export type Input =
   | { readonly kind: 'lag'; readonly lagMs: number }
   /** A node was discovered by other means than membership, such as on the local network. */
   | { readonly kind: 'found'; readonly node: NodeId; readonly address: string }
-  /** What this node tells the others of itself, such as `full`: see `placeText`. Empty if all is well. */
+  /**
+   * The health problem that this node advertises, such as `full`, or empty if there is none. See `encodeMemberMeta`.
+   */
   | { readonly kind: 'trouble'; readonly word: string }
   /** Tell all peers that this node leaves. */
   | { readonly kind: 'leave' }
 
 /**
- * Everything that the machine wants done. Carry the outputs of a step out in their order, and before the next input:
+ * The actions that the machine requests. The driver must execute a step's outputs in order, and before the next input:
  *
- * 1. Changes of the replica come in the order in which they were made, and each before the events that it caused. Report them to
- *    watchers in that order. The replica may hold later changes of the same step by then.
- * 2. A `send` may leave at once, without waiting for the disk. Deltas that this node wrote are only sent after the input `stored`.
- * 3. `persist` comes last. The batch that it asks for has all changes of the step.
+ * 1. Replica changes appear in the order in which they were made, each before the events that it caused. Report them to
+ *    watchers in that order. By then, the replica may already include later changes of the same step.
+ * 2. A `send` may be executed immediately, without waiting for the disk. Deltas that this node wrote are sent only
+ *    after the `stored` input.
+ * 3. `persist` comes last. The batch that it requests contains all changes of the step.
  */
 export type Output =
   | ReplicaChange
@@ -106,20 +109,23 @@ export type MachineEvent =
   | { readonly kind: 'void'; readonly space: string; readonly dot: Dot; readonly why: string }
   | { readonly kind: 'sync'; readonly event: SyncEvent }
   | { readonly kind: 'session'; readonly report: SessionReport }
-  /** A peer reported what is on its disk, or how its replica of a space compares with that of this node. */
+  /** A peer reported what it has stored, or how its replica of a space compares with this node's. */
   | { readonly kind: 'word'; readonly report: Exclude<Report, SessionReport> }
   /** Deltas were dropped because the deltas they depend on never arrived. */
   | { readonly kind: 'dropped'; readonly space: string; readonly dots: readonly Dot[] }
-  /** Logs over their size limit were pruned although these members lack the deltas. They will catch up by comparing entries. */
+  /**
+   * Logs over their size limit were pruned although these members are missing the deltas. They will catch up by
+   * comparing entries.
+   */
   | { readonly kind: 'pruned'; readonly aboveCut: number; readonly blockers: readonly Blocker[] }
   /** A deleted space was searched for concurrent writes, and its rows may be removed now. */
   | { readonly kind: 'rescued'; readonly space: string }
-  /** A conflict was recorded, gained a branch, or was settled. */
+  /** A conflict was recorded, gained a branch, or was closed. */
   | { readonly kind: 'conflict'; readonly event: ConflictEvent }
   | { readonly kind: 'workflow'; readonly event: WorkflowEvent }
   /** An agent appeared, changed its presence, or left. */
   | { readonly kind: 'presence'; readonly change: Exclude<PresenceOutput, { readonly kind: 'send' }> }
-  /** A frame of the arbiter's protocol: another node's request, or the arbiter's answer. */
-  | { readonly kind: 'arbiter'; readonly from: NodeId; readonly frame: ArbiterAsk | ArbiterAnswer }
+  /** An arbiter protocol frame: another node's request, or the arbiter's response. */
+  | { readonly kind: 'arbiter'; readonly from: NodeId; readonly frame: ArbiterRequestFrame | ArbiterResponseFrame }
   | { readonly kind: 'failed'; readonly code: string; readonly reason: string }
   | { readonly kind: 'refused'; readonly code: string; readonly reason: string }

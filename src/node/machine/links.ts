@@ -15,11 +15,11 @@ export type LinkOutput =
   /** Close the link. The driver reports nothing more about it. */
   | { readonly kind: 'close'; readonly link: LinkId }
   | { readonly kind: 'send'; readonly link: LinkId; readonly bytes: Uint8Array }
-  /** A peer broke the protocol or is refused. Faults are counted, and the link is closed. */
+  /** A peer violated the protocol or was rejected. Faults are counted, and the link is closed. */
   | {
       readonly kind: 'fault'
       readonly link: LinkId
-      /** The node at the other end, if it has said or proven its id. */
+      /** The node at the other end, if it has stated or proven its id. */
       readonly node: NodeId | undefined
       readonly address: string | undefined
       readonly code: string
@@ -37,16 +37,16 @@ export interface Peer {
   readonly link: LinkId
   readonly node: NodeId
   readonly incarnation: string
-  /** The incarnation of the same node whose link this one replaced. */
+  /** The epoch of the same node whose link this one replaced. */
   readonly instead: string | undefined
   readonly address: string
   readonly outgoing: boolean
-  /** How far the peer's clock was ahead of this one at its hello, less the time that the hello took to arrive. */
+  /** How far the peer's clock was ahead of this one at its hello, minus the hello's transit time. */
   readonly skewMs: number
   readonly minor: number
-  /** This many deltas are still sent unabbreviated. The peer had to pull one, so it may not know their origins. */
+  /** Deltas still to be sent without compact encoding. The peer had to pull one, so it may not know their origins. */
   wholes: number
-  /** The spaces that it reported to hold; undefined until its first report. */
+  /** The spaces that it replicates; undefined until its first announcement. */
   spaces: ReadonlySet<SpaceId> | undefined
   /** Names of spaces that this node wants from the peer but could not create. */
   unheld: ReadonlySet<string>
@@ -63,14 +63,14 @@ interface LinksConfig extends Pick<MachineConfig, 'fleet' | 'address' | 'join' |
   packs(node: NodeId): boolean
 }
 
-interface Opened {
+interface OpenLink {
   readonly link: LinkId
   readonly outgoing: boolean
   readonly sinceMs: number
   readonly proven: NodeId | undefined
 }
 
-/** A join address that leads to no member at present. */
+/** A join address that currently leads to no member. */
 export interface Unreached {
   readonly address: string
   readonly why: string
@@ -80,7 +80,10 @@ export interface Unreached {
 interface Target {
   readonly address: string
   node: NodeId | undefined
-  /** A join address. Links to these and to neighbours are kept up; others are dialled once, for the frames in `waiting`. */
+  /**
+   * Whether this is a join address. Links to these and to neighbours are maintained; others are dialled once, for the
+   * frames in `waiting`.
+   */
   join: boolean
   neighbour: NodeId | undefined
   link: LinkId | undefined
@@ -91,35 +94,43 @@ interface Target {
   waiting: Frame[]
 }
 
-/** Redial after a quarter of the time that the peer has been away, within bounds, and randomized to avoid storms. */
-const redialPart = 1 / 4
+/**
+ * The redial backoff: a quarter of the time that the peer has been unreachable, clamped, with jitter to avoid
+ * reconnection storms.
+ */
+const redialFraction = 1 / 4
 const minRedialMs = 200
 const maxRedialMs = 5_000
 /** Close a link if no hello arrives within this time, or no list of spaces after it. */
-const helloWithinMs = 5_000
-/** Close a link that was opened for a few messages after this time without use. A guess: some probes. */
+const helloTimeoutMs = 5_000
+/** A link opened for a few messages is closed after this long without use. Untuned: a few probes. */
 const idleMs = 20_000
-/** Frames that may wait for a link to open. Any more are probes of a node that does not answer. */
+/** Maximum frames queued for a link to open. Any more would be probes of an unresponsive node. */
 const maxWaiting = 16
-/** Two nodes with copies of one directory take turns of at least this length. A guess: longer than a redial. */
-const copyTurnMs = 10_000
-/** How often to dial a join address again: behind a DNS name or load balancer there may be other nodes. A guess. */
+/**
+ * When two nodes run from copies of one data directory, each keeps the link for at least this long. Untuned: longer
+ * than a redial.
+ */
+const cloneHoldMs = 10_000
+/** How often a join address is redialled, since a DNS name or load balancer may lead to other nodes. Untuned. */
 const searchEveryMs = 30_000
-/** Close a link if, for this long, nothing has arrived over it and nothing has left. */
+/** A link is closed after this long with no traffic in either direction. */
 const stuckMs = 60_000
 
 export class Links {
   /** Pending outputs in order. The caller takes them and leaves the list empty. */
   readonly outputs: (LinkOutput | LinkChange)[] = []
   readonly #config: LinksConfig
-  readonly #opened = new Map<LinkId, Opened>()
+  readonly #opened = new Map<LinkId, OpenLink>()
   readonly #byLink = new Map<LinkId, Peer>()
   readonly #peers = new Map<NodeId, Peer>()
   readonly #targets = new Map<string, Target>()
-  /** Links dialled only to find out which node answers. This node waits for the hello of the other node before it sends its own. */
+  /**
+   * Links dialled only to discover which node responds. This node waits for the other's hello before sending its own.
+   */
   readonly #searches = new Set<LinkId>()
   /** The times in this node's recent hellos, by which it recognizes a link to itself. */
-  readonly #greetedMs = new Set<number>()
+  readonly #helloTimes = new Set<number>()
   #nextLink = 1
   #sweepAt = 0
   #searchAt = 0
@@ -131,7 +142,7 @@ export class Links {
     for (const address of config.join) if (address !== config.address) this.#target(address).join = true
   }
 
-  /** Has a linked peer reported which spaces it holds? */
+  /** Whether any linked peer has announced its spaces. */
   get hasMet(): boolean {
     return [...this.#peers.values()].some(({ spaces }) => spaces !== undefined)
   }
@@ -171,7 +182,7 @@ export class Links {
     return this.#peers.values()
   }
 
-  /** Keeps a link to that node up, or stops doing so. */
+  /** Starts or stops maintaining a link to a node. */
   want(node: NodeId, address: string, isWanted: boolean): void {
     for (const target of this.#targets.values()) {
       if (target.neighbour !== node || (isWanted && target.address === address)) continue
@@ -182,7 +193,7 @@ export class Links {
     this.#targetOf(node, address).neighbour = node
   }
 
-  /** The node is alive at this address. A link that is kept up moves there. */
+  /** Records that the node is alive at this address. A maintained link moves there. */
   lives(node: NodeId, address: string): void {
     for (const { neighbour } of this.#targets.values()) if (neighbour === node) return this.want(node, address, true)
   }
@@ -217,14 +228,14 @@ export class Links {
   /** `proven`: the node at the other end, if the transport has verified it. */
   opened(link: LinkId, outgoing: boolean, nowMs: number, proven?: NodeId): void {
     this.#opened.set(link, { link, outgoing, sinceMs: nowMs, proven })
-    if (!this.#searches.has(link)) this.#greet(link, nowMs)
+    if (!this.#searches.has(link)) this.#sendHello(link, nowMs)
   }
 
-  #greet(link: LinkId, nowMs: number): void {
+  #sendHello(link: LinkId, nowMs: number): void {
     const { node, fleet, address } = this.#config
     const incarnation = this.#config.incarnation()
     const wallMs = this.#config.wall(nowMs)
-    this.#greetedMs.add(wallMs)
+    this.#helloTimes.add(wallMs)
     this.#send(link, [{ kind: 'hello', ...protocol, fleet, node, incarnation, nowMs: wallMs, address }])
   }
 
@@ -239,7 +250,7 @@ export class Links {
       target.waiting = []
       target.downMs ??= nowMs
       target.why = why ?? target.why
-      const waitMs = Math.min(Math.max(minRedialMs, redialPart * (nowMs - target.downMs)), maxRedialMs)
+      const waitMs = Math.min(Math.max(minRedialMs, redialFraction * (nowMs - target.downMs)), maxRedialMs)
       target.atMs = nowMs + waitMs / 2 + this.#config.random.below(waitMs)
       if (target.node !== undefined && !this.#peers.has(target.node)) {
         this.outputs.push({ kind: 'unreachable', node: target.node })
@@ -269,40 +280,40 @@ export class Links {
     if (opened === undefined) return
     if (this.#byLink.has(link)) return this.fault(link, 'protocol', 'a second hello', nowMs)
     const { node, fleet } = this.#config
-    // A copy of this node's directory has another incarnation, and a copy of its memory another time of the hello.
+    // A copy of this node's directory has a different epoch, and a copy of its memory a different hello time.
     const isOwn = hello.node === node && hello.incarnation === this.#config.incarnation()
-    if (isOwn && this.#greetedMs.has(hello.nowMs)) return this.drop(link, nowMs)
+    if (isOwn && this.#helloTimes.has(hello.nowMs)) return this.drop(link, nowMs)
     if (this.#searches.delete(link)) {
       if (this.#peers.has(hello.node)) return this.drop(link, nowMs)
-      this.#greet(link, nowMs)
+      this.#sendHello(link, nowMs)
     }
-    const apartMs = hello.nowMs - this.#config.wall(nowMs)
+    const skewMs = hello.nowMs - this.#config.wall(nowMs)
     // A hello of a later major version may lack the node id.
-    const they = hello.node || opened.proven || 'the other'
+    const remote = hello.node || opened.proven || 'the other'
     const other = this.#peers.get(hello.node)
     // The same text appears in the logs of both nodes.
-    const refusal: readonly [code: string, reason: string] | undefined =
+    const rejection: readonly [code: string, reason: string] | undefined =
       hello.major !== protocol.major
-        ? ['version', `${they} speaks version ${hello.major} of the protocol, ${node} version ${protocol.major}`]
+        ? ['version', `${remote} speaks version ${hello.major} of the protocol, ${node} version ${protocol.major}`]
         : hello.fleet !== fleet
-          ? ['fleet', `${they} and ${node} belong to different fleets`]
+          ? ['fleet', `${remote} and ${node} belong to different fleets`]
           : hello.node === node
             ? ['self', `${node} met a copy of itself`]
             : opened.proven !== undefined && hello.node !== opened.proven
-              ? ['identity', `${they} is not the node whose key it has`]
-              : Math.abs(apartMs) > maxAheadMs
-                ? ['clock', `the clock of ${they} is ${clockText(apartMs)} that of ${node}`]
-                : this.#refusalOfCopy(other, hello, nowMs)
-    if (refusal === undefined || refusal[0] === 'clock') this.#config.clock.heard(hello.node, apartMs)
-    if (refusal !== undefined) {
-      this.#send(link, [{ kind: 'refuse', code: refusal[0], reason: refusal[1] }])
-      return this.fault(link, refusal[0], refusal[1], nowMs, hello)
+              ? ['identity', `${remote} is not the node whose key it has`]
+              : Math.abs(skewMs) > maxAheadMs
+                ? ['clock', `the clock of ${remote} is ${formatSkew(skewMs)} that of ${node}`]
+                : this.#rejectClone(other, hello, nowMs)
+    if (rejection === undefined || rejection[0] === 'clock') this.#config.clock.heard(hello.node, skewMs)
+    if (rejection !== undefined) {
+      this.#send(link, [{ kind: 'refuse', code: rejection[0], reason: rejection[1] }])
+      return this.fault(link, rejection[0], rejection[1], nowMs, hello)
     }
     const { outgoing } = opened
     if (other !== undefined) {
       // If both nodes dialled, keep the link of the node with the lower id. If one dialled twice, keep the newer link.
-      const isLate = other.outgoing !== outgoing && other.incarnation === hello.incarnation
-      if (isLate && outgoing !== node < hello.node) {
+      const isSimultaneous = other.outgoing !== outgoing && other.incarnation === hello.incarnation
+      if (isSimultaneous && outgoing !== node < hello.node) {
         for (const target of this.#targets.values()) if (target.link === link) target.node = hello.node
         return this.drop(link, nowMs)
       }
@@ -316,7 +327,7 @@ export class Links {
       instead: other?.incarnation === incarnation ? other.instead : other?.incarnation,
       address,
       outgoing,
-      skewMs: apartMs,
+      skewMs,
       minor: hello.minor,
       wholes: 0,
       spaces: undefined,
@@ -339,21 +350,17 @@ export class Links {
   }
 
   /**
-   * Refuses an incarnation that was just replaced. A replaced incarnation only connects again if two copies of the node
-   * run at once.
+   * Rejects an epoch that was just replaced. A replaced epoch reconnects only if two copies of the node are running at
+   * once.
    */
-  #refusalOfCopy(
-    other: Peer | undefined,
-    { incarnation }: Hello,
-    nowMs: number,
-  ): readonly [string, string] | undefined {
+  #rejectClone(other: Peer | undefined, { incarnation }: Hello, nowMs: number): readonly [string, string] | undefined {
     if (other === undefined || other.instead !== incarnation) return undefined
-    if (nowMs - (this.#opened.get(other.link)?.sinceMs ?? 0) >= copyTurnMs) return undefined
+    if (nowMs - (this.#opened.get(other.link)?.sinceMs ?? 0) >= cloneHoldMs) return undefined
     const at = other.address === '' ? '' : `, at ${other.address}`
     return ['twice', `${other.node} runs twice: from a copy of its directory too${at}`]
   }
 
-  /** Reports a peer that broke the protocol or is refused, and closes its link. */
+  /** Reports a peer that violated the protocol or was rejected, and closes its link. */
   fault(link: LinkId, code: string, what: string, nowMs: number, hello?: Hello): void {
     const { node, address } = this.#byLink.get(link) ?? hello ?? {}
     const dialled = [...this.#targets.values()].find((target) => target.link === link)
@@ -369,11 +376,11 @@ export class Links {
     this.drop(link, nowMs)
   }
 
-  /** The other node refuses this one and will do so again, so it is redialled at the longest interval. */
+  /** Handles a rejection by the other node. It will reject again, so it is redialled at the maximum interval. */
   refused(link: LinkId, reason: string, nowMs: number): void {
     for (const target of this.#targets.values()) {
       if (target.link !== link) continue
-      target.downMs = nowMs - maxRedialMs / redialPart
+      target.downMs = nowMs - maxRedialMs / redialFraction
       target.why = reason
     }
     this.drop(link, nowMs)
@@ -385,7 +392,7 @@ export class Links {
     this.closed(link, nowMs)
   }
 
-  /** Closes all links, because what waits on them is out of date. Peers report their state again after reconnecting. */
+  /** Closes all links, because the data queued on them is stale. Peers report their state again after reconnecting. */
   dropAll(nowMs: number): void {
     for (const link of this.#opened.keys()) this.drop(link, nowMs)
   }
@@ -423,17 +430,17 @@ export class Links {
   }
 
   #sweep(nowMs: number): void {
-    this.#sweepAt = nowMs + helloWithinMs
+    this.#sweepAt = nowMs + helloTimeoutMs
     this.#config.clock.look((node) => this.#peers.has(node))
     const wallMs = this.#config.wall(nowMs)
-    for (const atMs of this.#greetedMs) if (atMs < wallMs - helloWithinMs) this.#greetedMs.delete(atMs)
+    for (const atMs of this.#helloTimes) if (atMs < wallMs - helloTimeoutMs) this.#helloTimes.delete(atMs)
     for (const { link, sinceMs } of this.#opened.values()) {
       const peer = this.#byLink.get(link)
       if (peer === undefined) {
-        if (nowMs - sinceMs >= helloWithinMs) this.fault(link, 'silent', 'no hello came', nowMs)
+        if (nowMs - sinceMs >= helloTimeoutMs) this.fault(link, 'silent', 'no hello came', nowMs)
         continue
       }
-      if (peer.spaces === undefined && nowMs - sinceMs >= helloWithinMs) {
+      if (peer.spaces === undefined && nowMs - sinceMs >= helloTimeoutMs) {
         // Without this list, the two nodes would compare no space over this link.
         this.fault(link, 'silent', 'it did not say which spaces it holds', nowMs)
         continue
@@ -497,6 +504,6 @@ export class Links {
   }
 }
 
-function clockText(apartMs: number): string {
-  return `${Math.round(Math.abs(apartMs) / 1000)} s ${apartMs > 0 ? 'ahead of' : 'behind'}`
+function formatSkew(skewMs: number): string {
+  return `${Math.round(Math.abs(skewMs) / 1000)} s ${skewMs > 0 ? 'ahead of' : 'behind'}`
 }

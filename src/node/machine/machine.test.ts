@@ -9,7 +9,7 @@ import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import type { Conflict } from '../../conflicts/decide/evidence.ts'
 import { declareRules } from '../../conflicts/rule-set.ts'
-import { isBrief } from '../../wire/brief.ts'
+import { isCompactDelta } from '../../wire/brief.ts'
 import { decodePacket, encodePacket, protocol } from '../../wire/codec.ts'
 import type { Frame, NodeId } from '../../wire/frame.ts'
 import { spaceIdOf } from '../../wire/names.ts'
@@ -101,7 +101,7 @@ function pushed(bench: Bench, value: string): { whole: number; brief: number } {
           frame.kind === 'deltas' ? frame.runs.flatMap((run) => run.bodies) : [],
         ),
   )
-  const brief = bodies.filter(isBrief).length
+  const brief = bodies.filter(isCompactDelta).length
   return { whole: bodies.length - brief, brief }
 }
 

@@ -1,8 +1,8 @@
 /**
- * All protocols of a node, composed into one state machine without a socket, disk, clock or random source. The driver of a real node
- * and the simulator carry out the same outputs.
+ * Composes all of a node's protocols into one pure state machine, with no socket, disk, clock or random source of its
+ * own. A real node's driver and the simulator execute the same outputs.
  */
-import { Holders } from './holders.ts'
+import { ReplicaSets } from './holders.ts'
 import { AntiEntropy } from '../../anti-entropy/anti-entropy.ts'
 import { showsFork } from '../../anti-entropy/exchange.ts'
 import type { Report, SyncOutput } from '../../anti-entropy/output.ts'
@@ -12,32 +12,43 @@ import { nodeOf, originId, type Dot, type OriginId } from '../../crdt/dot.ts'
 import { budget } from '../../crdt/types/budget.ts'
 import type { Blocker } from '../../replica/cut.ts'
 import { Conflicts } from '../../conflicts/conflicts.ts'
-import { Replica, type Applied, type ReplicaChange } from '../../replica/replica.ts'
+import { Replica, type AppliedDelta, type ReplicaChange } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import { Broadcast, type BroadcastInput } from '../../gossip/broadcast.ts'
 import { Membership, type MembershipInput } from '../../gossip/membership.ts'
-import { placeIn, placeText, versionNumber, type Member } from '../../gossip/member-table.ts'
+import { decodeMemberMeta, encodeMemberMeta, versionNumber, type Member } from '../../gossip/member-table.ts'
 import { Presence, type Present, type PresenceInput } from '../../gossip/presence.ts'
-import { Roster } from '../../gossip/roster.ts'
+import { NeighbourRings } from '../../gossip/roster.ts'
 import { decodePacket, protocol } from '../../wire/codec.ts'
-import type { ArbiterAnswer, ArbiterAsk, Deltas, Frame, NodeId, RightsAsk, Spaces } from '../../wire/frame.ts'
+import type {
+  ArbiterResponseFrame,
+  ArbiterRequestFrame,
+  Deltas,
+  Frame,
+  NodeId,
+  RightsRequest,
+  Spaces,
+} from '../../wire/frame.ts'
 import { Expiry, expiryScan } from './expiry.ts'
 import { DeltaSender } from './delta-sender.ts'
 import { FreshDelta } from './fresh-delta.ts'
 import type { Input, MachineEvent, Output, MachineConfig } from './input-output.ts'
-import { KeptDeltas } from './kept-deltas.ts'
+import { UnpersistedDeltas } from './kept-deltas.ts'
 import { Links, type LinkId, type Peer } from './links.ts'
 import { BudgetRights } from './budget-rights.ts'
 import { Rescue, rescueScan } from './rescue.ts'
-import { SpaceNews, readableBy } from './space-news.ts'
+import { SpaceAnnouncements, readableBy } from './space-news.ts'
 
 /** Interval of the periodic checks in `#checkRound`. */
 const checkEveryMs = 5_000
-/** Spaces that are announced again with each check. A guess: some kilobytes. */
-const shortList = 50
-/** A machine that was not called for this long was suspended. A guess: by then its peers are about to declare it dead. */
+/** Average number of spaces re-announced per check. Untuned: a few kilobytes. */
+const spacesPerCheck = 50
+/**
+ * A machine that has not been called for this long is assumed to have been suspended. Untuned: by then its peers are
+ * about to declare it dead.
+ */
 const suspendedMs = 10_000
-/** How long a delta waits for its missing predecessors before it is dropped. A guess: many rounds of anti-entropy. */
+/** How long a delta stays in the causal buffer before it is dropped. Untuned: many anti-entropy rounds. */
 const maxWaitMs = 120_000
 
 export class Machine {
@@ -47,24 +58,27 @@ export class Machine {
   readonly presence: Presence
   readonly #config: MachineConfig
   readonly #links: Links
-  readonly #roster = new Roster()
-  readonly holders: Holders
+  readonly #rings = new NeighbourRings()
+  readonly holders: ReplicaSets
   readonly rights: BudgetRights
-  readonly news: SpaceNews
+  readonly news: SpaceAnnouncements
   readonly #broadcast: Broadcast
   readonly #sender: DeltaSender
   readonly #sync: AntiEntropy
   #out: Output[] = []
-  readonly #kept = new KeptDeltas()
+  readonly #unpersisted = new UnpersistedDeltas()
   readonly #expiry: Expiry
   readonly #rescue: Rescue
   #lastMs = 0
-  /** How far the machine's own time is ahead of the wall clock, after the wall clock was set back. */
+  /** How far the machine's monotonic time is ahead of the wall clock, after the wall clock was stepped back. */
   #aheadMs = 0
   #checkAt = 0
   #checks = 0
-  #isSilent = false
-  /** The replica has changed, and anti-entropy was not told yet. Its timers run first in each step, because a change postpones them. */
+  #isHalted = false
+  /**
+   * Whether the replica has changed without anti-entropy having been notified. Its timers run first in each step,
+   * because a change postpones them.
+   */
   #hasChanged = false
 
   constructor(config: MachineConfig) {
@@ -76,7 +90,7 @@ export class Machine {
     this.replica = replica
     this.#expiry = new Expiry({ node, replica, holders })
     this.#rescue = new Rescue(replica)
-    this.news = new SpaceNews({
+    this.news = new SpaceAnnouncements({
       replica,
       holds: (name) => config.holds(name),
       failed: (error) => this.#failed(error),
@@ -103,28 +117,28 @@ export class Machine {
       self: {
         node,
         address,
-        zone: placeText(zone, config.name ?? ''),
+        zone: encodeMemberMeta(zone, config.name ?? ''),
         version: versionNumber(protocol, config.release ?? ''),
       },
       random: random.fork(2),
       isAwaited: (other) => this.replica.cut.roster.includes(other),
     })
-    this.holders = new Holders({
+    this.holders = new ReplicaSets({
       ...config,
       members: this.membership,
-      roster: this.#roster,
+      roster: this.#rings,
       peer: (other) => this.#links.peer(other),
       neighbours: (space) => this.#broadcast.neighbours(space),
     })
     this.#broadcast = new Broadcast({
       self: { node, zone, spaces: this.holders.ownSpaces, dialable: address !== '' },
-      roster: this.#roster,
+      roster: this.#rings,
       applied: (space, origin) => this.replica.byId(space)?.history.reach.get(origin) ?? 0,
     })
     this.presence = new Presence({
       self: node,
       members: this.membership,
-      roster: this.#roster,
+      roster: this.#rings,
       peers: () => this.#links.peers,
     })
     this.#links = new Links({
@@ -141,19 +155,19 @@ export class Machine {
     this.#sender = new DeltaSender({ ...config, replica, links: this.#links, broadcast: this.#broadcast })
   }
 
-  /** When the machine wants its next timer input. */
+  /** When the next timer input is due. */
   get wakeAt(): number {
-    if (this.#isSilent) return Infinity
+    if (this.#isHalted) return Infinity
     const ours = Math.min(this.#checkAt, this.#links.wakeAt, this.conflicts.wakeAt, this.presence.wakeAt)
     const next = Math.min(ours, this.membership.wakeAt, this.#broadcast.wakeAt, this.#sync.wakeAt, this.#rescue.wakeAt)
     return Math.min(next - this.#aheadMs, this.#expiry.wakeAt)
   }
 
   /**
-   * Converts wall time to the time of timers, which never goes back. Timestamps, hellos and retention use wall time. If
-   * the machine was suspended, this also drops all links.
+   * Converts wall-clock time to the monotonic time that timers use. Timestamps, hellos and retention use wall-clock
+   * time. If the machine was suspended, this also drops all links.
    */
-  #steady(wallMs: number): number {
+  #monotonic(wallMs: number): number {
     const lastMs = this.#lastMs
     if (wallMs + this.#aheadMs < lastMs) this.#aheadMs = lastMs - wallMs
     this.#lastMs = wallMs + this.#aheadMs
@@ -169,17 +183,17 @@ export class Machine {
   }
 
   handle(input: Input, wallMs: number): readonly Output[] {
-    const nowMs = this.#steady(wallMs)
-    // Usually nothing is queued for a link that has drained, and there is nothing to settle.
+    const nowMs = this.#monotonic(wallMs)
+    // Fast path: usually nothing is queued for a link that has drained, so the step has no further work.
     if (input.kind === 'drained' && !this.#drained(input.link, nowMs)) return none
-    this.#take(input, nowMs)
+    this.#dispatch(input, nowMs)
     if (this.conflicts.needsRepair) this.#guarded(() => this.conflicts.repair(this.#wall(nowMs)))
-    return this.#settle(nowMs)
+    return this.#finishStep(nowMs)
   }
 
   /**
-   * The outputs that writes to the replica have caused since the last step. Call this after each write: the rest follows with the input
-   * `local`.
+   * Returns the outputs that writes to the replica have produced since the last step. Call it after each write; the
+   * remaining work follows with the `local` input.
    */
   written(): readonly Output[] {
     const out = this.#out
@@ -187,7 +201,7 @@ export class Machine {
     return out
   }
 
-  #take(input: Input, nowMs: number): void {
+  #dispatch(input: Input, nowMs: number): void {
     if ('scan' in input && input.scan === rescueScan) return void this.#out.push(...this.#rescue.page(input, nowMs))
     switch (input.kind) {
       case 'opened':
@@ -219,26 +233,32 @@ export class Machine {
       case 'lag':
       case 'trouble':
       case 'leave':
-        return this.#members(input, nowMs)
+        return this.#stepMembership(input, nowMs)
       case 'show':
-        return this.#present(input.shown, nowMs)
+        return this.#stepPresence(input.shown, nowMs)
       case 'found':
         if (input.node !== this.#config.node) this.#links.meet(input.node, input.address)
         break
       case 'timer':
       case 'local':
-        // This may write to the replica, so it runs before the other protocols look at it.
+        // This may write to the replica, so it runs before the other protocols read it.
         return this.#guarded(() => this.conflicts.due(nowMs, this.#wall(nowMs)))
     }
   }
 
-  /** Asks peers for budget rights, after a `spend` failed. Rights that merely run low are requested automatically. */
+  /**
+   * Requests escrow rights from peers after a `spend` has failed. Rights that are merely low are requested
+   * automatically.
+   */
   askRights(space: Space, key: string, needed: number, wallMs: number): readonly Output[] {
     this.rights.low(space, key, needed)
-    return this.#settle(this.#steady(wallMs))
+    return this.#finishStep(this.#monotonic(wallMs))
   }
 
-  /** Gives this node's budget rights to living peers, because it is about to close. Returns the spaces in which it gave any. */
+  /**
+   * Transfers this node's escrow rights to live peers before it closes. Returns the spaces in which any were
+   * transferred.
+   */
   giveRights(wallMs: number): ReadonlySet<Space> {
     const isAlive = (peer: Peer): boolean => this.membership.member(peer.node)?.state === 'alive'
     const heirOf = ({ id }: Space): OriginId | undefined => {
@@ -248,18 +268,18 @@ export class Machine {
     return this.rights.leave(heirOf, wallMs)
   }
 
-  /** Asks living holders to report when these dots are on their disks. Answers come as events, or get lost. */
+  /** Asks the live replicas to report when they have stored these dots. Responses arrive as events, and may be lost. */
   askStored(space: Space, vector: readonly Dot[], wallMs: number): readonly Output[] {
     for (const { node, address } of this.holders.keepers(space)) {
       this.#links.send(node, { kind: 'stored-ask', space: space.id, vector }, address)
     }
-    return this.#settle(this.#steady(wallMs))
+    return this.#finishStep(this.#monotonic(wallMs))
   }
 
-  /** Sends a request to the arbiter of the fleet, or the answer to one. It may be lost. */
-  sendToMember(node: NodeId, frame: ArbiterAsk | ArbiterAnswer, wallMs: number): readonly Output[] {
+  /** Sends an arbiter request or response, on a best-effort basis. */
+  sendToMember(node: NodeId, frame: ArbiterRequestFrame | ArbiterResponseFrame, wallMs: number): readonly Output[] {
     this.#links.send(node, frame, this.membership.member(node)?.address)
-    return this.#settle(this.#steady(wallMs))
+    return this.#finishStep(this.#monotonic(wallMs))
   }
 
   compare(space: Space, wallMs: number): readonly Output[] {
@@ -267,7 +287,7 @@ export class Machine {
       if (this.#links.peer(node) === undefined) this.#links.meet(node, address)
       else this.#sync.compare(node, space)
     }
-    return this.#settle(this.#steady(wallMs))
+    return this.#finishStep(this.#monotonic(wallMs))
   }
 
   get blockers(): Blocker[] {
@@ -278,27 +298,30 @@ export class Machine {
     return this.#links
   }
 
-  /** Whether the next batch should be synced: own deltas wait for the disk before they are sent, or a peer has asked what is on disk. */
+  /**
+   * Whether the next batch should be synced, because local deltas must be durable before they are sent or a peer has
+   * asked what is on disk.
+   */
   get awaitsDisk(): boolean {
-    return this.#kept.awaitsDisk || this.#sync.durability.isAsked
+    return this.#unpersisted.awaitsDisk || this.#sync.durability.isAsked
   }
 
-  /** Anti-entropy or a burst of conflicts continues only once a batch is stored. */
+  /** Whether anti-entropy or a burst of conflicts is blocked until a batch is stored. */
   get awaitsStore(): boolean {
     return this.#sync.awaitsStore || this.conflicts.awaitsStore
   }
 
-  /** Ends every step: runs what is due and collects the outputs of all parts. */
-  #settle(nowMs: number): readonly Output[] {
-    if (this.replica.broken !== undefined) return this.#silence(this.replica.broken)
+  /** Completes a step: runs whatever is due and collects the outputs of all components. */
+  #finishStep(nowMs: number): readonly Output[] {
+    if (this.replica.broken !== undefined) return this.#halt(this.replica.broken)
     this.#collect(nowMs)
-    this.#due(nowMs)
+    this.#runTimers(nowMs)
     const rescuing = this.#rescue.step(nowMs, this.#wall(nowMs))
     this.#out.push(...rescuing)
     this.#announce(nowMs)
     if (this.#hasChanged) this.#sync.changed(nowMs)
     this.#hasChanged = false
-    this.#askForRights(nowMs)
+    this.#requestRights(nowMs)
     this.#out.push(...this.#expiry.step(this.#wall(nowMs)))
     this.#links.timer(nowMs)
     this.#collect(nowMs)
@@ -308,20 +331,23 @@ export class Machine {
     return this.written()
   }
 
-  /** A change was applied only in part, so the state in memory cannot be trusted. Reports that once, then sends nothing. */
-  #silence(why: Error): readonly Output[] {
+  /**
+   * Halts the machine after a partially applied change, when the in-memory state cannot be trusted. Reports the failure
+   * once, then produces no output.
+   */
+  #halt(error: Error): readonly Output[] {
     this.#out = []
-    if (this.#isSilent) return []
-    this.#isSilent = true
-    const code = why instanceof SkeinError ? why.code : 'store_damaged'
-    return [{ kind: 'event', event: { kind: 'failed', code, reason: why.message } }]
+    if (this.#isHalted) return []
+    this.#isHalted = true
+    const code = error instanceof SkeinError ? error.code : 'store_damaged'
+    return [{ kind: 'event', event: { kind: 'failed', code, reason: error.message } }]
   }
 
-  #due(nowMs: number): void {
-    if (nowMs >= this.membership.wakeAt) this.#members({ kind: 'timer' }, nowMs)
-    if (nowMs >= this.#broadcast.wakeAt) this.#gossip({ kind: 'timer' }, nowMs)
+  #runTimers(nowMs: number): void {
+    if (nowMs >= this.membership.wakeAt) this.#stepMembership({ kind: 'timer' }, nowMs)
+    if (nowMs >= this.#broadcast.wakeAt) this.#stepBroadcast({ kind: 'timer' }, nowMs)
     if (nowMs >= this.#sync.wakeAt) this.#sync.timer(nowMs)
-    if (nowMs >= this.presence.wakeAt) this.#present({ kind: 'timer' }, nowMs)
+    if (nowMs >= this.presence.wakeAt) this.#stepPresence({ kind: 'timer' }, nowMs)
     if (nowMs >= this.#checkAt) this.#checkRound(nowMs)
     this.holders.timer(nowMs)
   }
@@ -334,7 +360,7 @@ export class Machine {
     }
   }
 
-  /** Everything sent over the link has left. Returns whether more follows. */
+  /** Handles a link whose send buffer has emptied. Returns whether there is more to send. */
   #drained(link: LinkId, nowMs: number): boolean {
     const peer = this.#links.used(link, nowMs)
     if (peer === undefined) return false
@@ -347,9 +373,9 @@ export class Machine {
     const { node, address } = peer
     this.#links.sendAll(peer, this.news.all)
     this.#event({ kind: 'peer', node, state: 'up' })
-    if (!this.holders.buckets.has(node)) this.#members({ kind: 'linked', node, address }, nowMs)
+    if (!this.holders.buckets.has(node)) this.#stepMembership({ kind: 'linked', node, address }, nowMs)
     this.#sync.linkUp(node, nowMs)
-    this.#present({ kind: 'linked', node, incarnation: peer.incarnation }, nowMs)
+    this.#stepPresence({ kind: 'linked', node, incarnation: peer.incarnation }, nowMs)
   }
 
   #down(peer: Peer, nowMs: number): void {
@@ -357,16 +383,16 @@ export class Machine {
     this.#sender.forget(peer)
     this.#event({ kind: 'peer', node, state: 'down' })
     const member = this.membership.member(node)
-    if (member !== undefined) this.#updateRoster(member)
-    this.#members({ kind: 'unlinked', node }, nowMs)
+    if (member !== undefined) this.#updateRings(member)
+    this.#stepMembership({ kind: 'unlinked', node }, nowMs)
     this.#sync.linkDown(node, nowMs)
-    this.#present({ kind: 'unlinked', node }, nowMs)
-    this.#gossip({ kind: 'unlinked', node, failed: false }, nowMs)
+    this.#stepPresence({ kind: 'unlinked', node }, nowMs)
+    this.#stepBroadcast({ kind: 'unlinked', node, failed: false }, nowMs)
   }
 
   #isInOtherZone(node: NodeId): boolean {
     const { zone } = this.#config
-    const theirs = zone === '' ? '' : placeIn(this.membership.member(node)?.zone ?? '').zone
+    const theirs = zone === '' ? '' : decodeMemberMeta(this.membership.member(node)?.zone ?? '').zone
     return theirs !== '' && theirs !== zone
   }
 
@@ -402,20 +428,20 @@ export class Machine {
       case 'ping-request':
       case 'nack':
       case 'members':
-        return this.#members({ kind: 'message', from, frame }, nowMs)
+        return this.#stepMembership({ kind: 'message', from, frame }, nowMs)
       case 'notice':
       case 'prune':
-        return this.#gossip({ kind: 'message', from, frame }, nowMs)
+        return this.#stepBroadcast({ kind: 'message', from, frame }, nowMs)
       case 'pull':
-        this.#gossip({ kind: 'message', from, frame }, nowMs)
+        this.#stepBroadcast({ kind: 'message', from, frame }, nowMs)
         return this.#sender.pulled(peer, frame)
       case 'rights-ask':
-        return this.#asked(peer, frame, nowMs)
+        return this.#onRightsRequest(peer, frame, nowMs)
       case 'arbiter-ask':
       case 'arbiter-answer':
         return this.#event({ kind: 'arbiter', from, frame })
       case 'presence':
-        if (this.holders.ownSpaces.has(frame.space)) this.#present({ kind: 'message', from, frame }, nowMs)
+        if (this.holders.ownSpaces.has(frame.space)) this.#stepPresence({ kind: 'message', from, frame }, nowMs)
         return
       case 'deltas':
         if (frame.cause === 'push') return this.#deltas(peer, frame, nowMs)
@@ -426,7 +452,7 @@ export class Machine {
     this.#guarded(() => this.#sync.handle(from, frame, nowMs))
   }
 
-  #members(input: MembershipInput, nowMs: number): void {
+  #stepMembership(input: MembershipInput, nowMs: number): void {
     let changed = false
     for (const output of this.membership.handle(input, nowMs)) {
       changed ||= output.kind !== 'send' && output.kind !== 'probed'
@@ -437,10 +463,10 @@ export class Machine {
         case 'changed': {
           const { member, before } = output
           this.#event({ kind: 'member', member, before })
-          this.#updateRoster(member)
+          this.#updateRings(member)
           if (member.state === 'dead' || member.state === 'left') {
-            this.#roster.delete(member.node)
-            this.#present({ kind: 'departed', node: member.node }, nowMs)
+            this.#rings.delete(member.node)
+            this.#stepPresence({ kind: 'departed', node: member.node }, nowMs)
             // The member is dead: it will not read the messages that are queued on its link.
             const peer = this.#links.peer(member.node)
             if (peer !== undefined && member.state === 'dead') this.#links.drop(peer.link, nowMs)
@@ -449,55 +475,55 @@ export class Machine {
         }
         case 'described':
           this.#links.lives(output.member.node, output.member.address)
-          this.#updateRoster(output.member)
+          this.#updateRings(output.member)
           break
         case 'forgotten':
-          this.#roster.delete(output.node)
-          // The logs may wait long for an absent roster member, so its last known position is kept.
+          this.#rings.delete(output.node)
+          // Log pruning may wait a long time for an absent roster member, so its last known version vector is kept.
           if (!this.replica.cut.roster.includes(output.node)) this.replica.cut.forget(output.node)
-          this.#present({ kind: 'departed', node: output.node }, nowMs)
+          this.#stepPresence({ kind: 'departed', node: output.node }, nowMs)
           break
         case 'probed':
           this.#config.figures?.probed?.(output.node, output.tookMs)
           break
       }
     }
-    if (changed) this.#gossip({ kind: 'roster' }, nowMs)
+    if (changed) this.#stepBroadcast({ kind: 'roster' }, nowMs)
   }
 
   /**
-   * Adds a living member to those from which broadcast chooses its neighbours, unless it has just connected and not yet
-   * said which spaces it holds.
+   * Puts a live member on the rings from which broadcast chooses neighbours, unless it has just connected and not yet
+   * announced its spaces.
    */
-  #updateRoster({ node, zone, address, state }: Member): void {
+  #updateRings({ node, zone, address, state }: Member): void {
     if (state === 'dead' || state === 'left') return
     const peer = this.#links.peer(node)
     if (peer !== undefined && peer.spaces === undefined) return
     const dialable = address !== '' || this.#config.address !== ''
     // The spaces that a peer reported are remembered after its link ends.
-    this.#roster.set({
+    this.#rings.set({
       node,
-      zone: placeIn(zone).zone,
-      spaces: peer?.spaces ?? this.#roster.get(node)?.spaces,
+      zone: decodeMemberMeta(zone).zone,
+      spaces: peer?.spaces ?? this.#rings.get(node)?.spaces,
       dialable,
     })
   }
 
-  /** Tells all peers when a space was added or removed. */
+  /** Announces to all peers when a space was added or removed. */
   #announce(nowMs: number): void {
     const frames = this.news.step(this.#wall(nowMs))
     if (frames.length === 0) return
-    const now = new Set(this.replica.spaces.map(({ id }) => id))
-    for (const id of now) {
+    const current = new Set(this.replica.spaces.map(({ id }) => id))
+    for (const id of current) {
       if (this.holders.ownSpaces.has(id)) continue
       this.holders.announced(id, nowMs)
-      this.#gossip({ kind: 'hold', space: id }, nowMs)
+      this.#stepBroadcast({ kind: 'hold', space: id }, nowMs)
     }
     for (const id of this.holders.ownSpaces) {
-      if (now.has(id)) continue
+      if (current.has(id)) continue
       this.holders.ownSpaces.delete(id)
-      this.#gossip({ kind: 'drop', space: id }, nowMs)
-      this.#present({ kind: 'drop', space: id }, nowMs)
+      this.#stepBroadcast({ kind: 'drop', space: id }, nowMs)
+      this.#stepPresence({ kind: 'drop', space: id }, nowMs)
       this.#sync.drop(id)
     }
     for (const peer of this.#links.peers) this.#links.sendAll(peer, readableBy(peer, frames))
@@ -506,24 +532,24 @@ export class Machine {
   #spaces(peer: Peer, frame: Spaces, nowMs: number): void {
     const { spaces: before } = peer
     const isFirst = before === undefined
-    const held = new Set(frame.spaces.map(({ id }) => id))
-    const hasNews = isFirst || held.size !== before.size || frame.spaces.some(({ id }) => !before.has(id))
-    peer.spaces = held
+    const spaceIds = new Set(frame.spaces.map(({ id }) => id))
+    const hasChanged = isFirst || spaceIds.size !== before.size || frame.spaces.some(({ id }) => !before.has(id))
+    peer.spaces = spaceIds
     this.news.follow(peer, frame, isFirst, this.#wall(nowMs))
     const ended = readableBy(peer, this.news.endedAmong(frame, isFirst))
     if (ended.length > 0) this.#links.sendAll(peer, ended)
-    if (isFirst) this.rights.met(held)
+    if (isFirst) this.rights.met(spaceIds)
     this.#announce(nowMs)
     const member = this.membership.member(peer.node)
     if (member !== undefined) {
-      this.#updateRoster(member)
-      this.#gossip({ kind: 'roster' }, nowMs)
+      this.#updateRings(member)
+      this.#stepBroadcast({ kind: 'roster' }, nowMs)
     }
-    if (isFirst) this.#gossip({ kind: 'linked', node: peer.node }, nowMs)
-    this.replica.cut.holds(peer.node, held)
-    this.#sync.holds(peer.node, held)
-    if (hasNews) this.#sync.greetAll(peer.node)
-    this.#present({ kind: 'holds', node: peer.node, spaces: held }, nowMs)
+    if (isFirst) this.#stepBroadcast({ kind: 'linked', node: peer.node }, nowMs)
+    this.replica.cut.holds(peer.node, spaceIds)
+    this.#sync.holds(peer.node, spaceIds)
+    if (hasChanged) this.#sync.greetAll(peer.node)
+    this.#stepPresence({ kind: 'holds', node: peer.node, spaces: spaceIds }, nowMs)
   }
 
   #deltas(peer: Peer, frame: Deltas, nowMs: number): void {
@@ -540,9 +566,9 @@ export class Machine {
           if (showsFork(received)) this.#sync.suspect(from, space, origin, nowMs)
           else if (received === 'known') {
             this.#config.figures?.repeated?.(body.length)
-            this.#gossip({ kind: 'duplicate', space: space.id, dot, from, hops }, nowMs)
+            this.#stepBroadcast({ kind: 'duplicate', space: space.id, dot, from, hops }, nowMs)
           } else if (received === 'held' || received === 'unread') {
-            this.#gossip({ kind: received, space: space.id, dot, from }, nowMs)
+            this.#stepBroadcast({ kind: received, space: space.id, dot, from }, nowMs)
           }
         }
       }
@@ -562,35 +588,39 @@ export class Machine {
     this.#hasChanged = true
     if (change.kind === 'merged') return this.conflicts.merged(change.space, change.nowMs)
     const { space, delta, own, fault } = change
-    if (own) this.#kept.add(change)
+    if (own) this.#unpersisted.add(change)
     this.#guarded(() => this.conflicts.applied(change, nowMs))
     if (own) for (const { key, type } of delta.writes) if (type === budget.id) this.rights.wrote(space, key)
     if (fault !== undefined) {
       this.#event({ kind: 'void', space: space.name, dot: { origin: delta.origin, seq: delta.seq }, why: fault })
     }
-    if (!own) this.#offer(change, nowMs)
+    if (!own) this.#disseminate(change, nowMs)
   }
 
-  /** The store has more of this node's own deltas: send them now. */
+  /** Broadcasts the local deltas that have now been stored. */
   #release(nowMs: number): void {
-    const released = this.#kept.release()
+    const released = this.#unpersisted.release()
     // Queue several deltas, so that they leave together in one packet.
-    for (const change of released) this.#offer(change, nowMs, released.length > 1)
+    for (const change of released) this.#disseminate(change, nowMs, released.length > 1)
   }
 
-  /** Offers a new delta to the peers. Those with an empty queue get it at once, encoded once for all, unless it `waits` for others. */
-  #offer(change: Applied, nowMs: number, waits: boolean = false): void {
+  /**
+   * Broadcasts a new delta. Peers with an empty queue get it immediately, encoded once for all, unless `shouldBatch` is
+   * set.
+   */
+  #disseminate(change: AppliedDelta, nowMs: number, shouldBatch: boolean = false): void {
     const { space, delta, body, source = { cause: 'local' as const } } = change
     const dot = { origin: delta.origin, seq: delta.seq }
-    const fresh = waits ? undefined : new FreshDelta(change, this.#broadcast)
-    this.#gossip({ kind: 'applied', space: space.id, dot, sizeBytes: body.length, ...source }, nowMs, fresh)
+    const fresh = shouldBatch ? undefined : new FreshDelta(change, this.#broadcast)
+    this.#stepBroadcast({ kind: 'applied', space: space.id, dot, sizeBytes: body.length, ...source }, nowMs, fresh)
     for (const to of this.holders.buckets.keys()) {
-      const isNews = !('from' in source && source.from === to) && this.#links.peer(to)?.spaces?.has(space.id) === true
-      if (isNews) this.#sender.push({ kind: 'push', to, space: space.id, dot, sizeBytes: body.length }, fresh)
+      const shouldPush =
+        !('from' in source && source.from === to) && this.#links.peer(to)?.spaces?.has(space.id) === true
+      if (shouldPush) this.#sender.push({ kind: 'push', to, space: space.id, dot, sizeBytes: body.length }, fresh)
     }
   }
 
-  #gossip(input: BroadcastInput, nowMs: number, fresh?: FreshDelta): void {
+  #stepBroadcast(input: BroadcastInput, nowMs: number, fresh?: FreshDelta): void {
     for (const output of this.#broadcast.handle(input, nowMs)) {
       if (output.kind === 'push') this.#sender.push(output, fresh)
       else if (output.kind === 'send') this.#links.send(output.to, output.frame)
@@ -601,21 +631,21 @@ export class Machine {
     }
   }
 
-  /** Takes the outputs of anti-entropy and of the links, until no more follow from them. */
+  /** Drains the outputs of anti-entropy and the links, until they produce no more. */
   #collect(nowMs: number): void {
     while (this.#sync.outputs.length > 0 || this.#links.outputs.length > 0) {
-      for (const output of this.#sync.outputs.splice(0)) this.#synced(output, nowMs)
+      for (const output of this.#sync.outputs.splice(0)) this.#onSyncOutput(output, nowMs)
       for (const output of this.#links.outputs.splice(0)) {
         if (output.kind === 'up') this.#up(output.peer, nowMs)
         else if (output.kind === 'down') this.#down(output.peer, nowMs)
         else if (output.kind === 'unreachable')
-          this.#gossip({ kind: 'unlinked', node: output.node, failed: true }, nowMs)
+          this.#stepBroadcast({ kind: 'unlinked', node: output.node, failed: true }, nowMs)
         else this.#out.push(output)
       }
     }
   }
 
-  #synced(output: SyncOutput, nowMs: number): void {
+  #onSyncOutput(output: SyncOutput, nowMs: number): void {
     switch (output.kind) {
       case 'send':
         this.#links.send(output.to, output.frame)
@@ -642,33 +672,36 @@ export class Machine {
     if (report.kind !== 'session') this.#event({ kind: 'word', report })
   }
 
-  #askForRights(nowMs: number): void {
+  #requestRights(nowMs: number): void {
     const isLinked = (node: NodeId, { id }: Space): boolean => this.#links.peer(node)?.spaces?.has(id) === true
-    const asks = this.rights.step(nowMs, isLinked, (space) => this.holders.of(space))
-    for (const { to, ask } of asks) this.#links.send(to, ask)
+    const requests = this.rights.step(nowMs, isLinked, (space) => this.holders.of(space))
+    for (const { to, ask } of requests) this.#links.send(to, ask)
   }
 
-  #asked(peer: Peer, ask: RightsAsk, nowMs: number): void {
-    const space = this.replica.byId(ask.space)
+  #onRightsRequest(peer: Peer, request: RightsRequest, nowMs: number): void {
+    const space = this.replica.byId(request.space)
     if (space === undefined) return
-    if (nodeOf(ask.to) !== peer.node) {
+    if (nodeOf(request.to) !== peer.node) {
       return this.#links.fault(peer.link, 'protocol', 'rights are asked for by who is to have them', nowMs)
     }
-    this.#guarded(() => this.rights.asked(peer.node, space, ask, nowMs, this.#wall(nowMs)))
+    this.#guarded(() => this.rights.asked(peer.node, space, request, nowMs, this.#wall(nowMs)))
   }
 
   present(space: Space, wallMs: number): readonly Present[] {
     return this.presence.list(space.id, wallMs + this.#aheadMs)
   }
 
-  #present(input: PresenceInput, nowMs: number): void {
+  #stepPresence(input: PresenceInput, nowMs: number): void {
     for (const output of this.presence.handle(input, nowMs)) {
       if (output.kind === 'send') this.#links.send(output.to, output.frame)
       else this.#event({ kind: 'presence', change: output })
     }
   }
 
-  /** Periodic checks: drops deltas that waited too long, prunes logs, and reports the members that hold pruning back. */
+  /**
+   * Runs the periodic checks: drops deltas that were buffered too long, prunes logs, and reports the members that block
+   * pruning.
+   */
   #checkRound(nowMs: number): void {
     this.#checkAt = nowMs + checkEveryMs
     for (const space of this.replica.spaces) {
@@ -680,12 +713,12 @@ export class Machine {
     const { aboveCut } = this.replica.prune(this.#wall(nowMs))
     if (aboveCut > 0) this.#event({ kind: 'pruned', aboveCut, blockers: this.blockers })
     // An announcement of spaces may be lost on a link that stays up. Repeat it to one peer each time, and less often if it is long.
-    const every = Math.ceil((this.replica.spaces.length + 1) / shortList)
+    const every = Math.ceil((this.replica.spaces.length + 1) / spacesPerCheck)
     const peer = [...this.#links.peers][Math.floor(this.#checks / every) % this.#links.count]
     if (peer !== undefined && this.#checks++ % every === 0) this.#links.sendAll(peer, [this.news.held])
   }
 
-  /** Reports an error of this node, such as unreadable data or a full store. The peers are not at fault. */
+  /** Reports a local error, such as unreadable data or a full store, for which no peer is at fault. */
   #failed(error: unknown): void {
     if (!(error instanceof SkeinError)) throw error
     this.#event({ kind: 'failed', code: error.code, reason: error.message })

@@ -1,7 +1,7 @@
 /**
- * Scans the rows of a space that another node has deleted, and stores the values that the deleter had not seen in a case
- * (conflicts/record/rescued.ts). It writes one batch of values at a time, and waits until that is stored. The rows stay until the scan has
- * ended, so after a crash it starts again, and skips what is rescued already.
+ * Scans a space that another node has deleted, and saves the values that the deleter had not seen in a case
+ * (conflicts/record/rescued.ts). It writes one batch of values at a time, and waits until that is stored. The rows are
+ * kept until the scan has finished, so after a crash it restarts and skips what is already rescued.
  */
 import { SkeinError } from '../../base/errors.ts'
 import type { Row, RowReader } from '../../base/rows.ts'
@@ -13,9 +13,12 @@ import { entryKeyOf } from '../../replica/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
 import type { Input, Output } from './input-output.ts'
 
-/** The scan number of the rescue. Expiry has 0, and anti-entropy counts from 1. */
+/** The scan id used by the rescue. Expiry uses 0, and anti-entropy numbers its scans from 1. */
 export const rescueScan = -1
-/** How long a node leaves the rescue to the nodes that wrote the values, so that not every holder stores a copy. Untuned. */
+/**
+ * How long a node leaves the rescue to the nodes that wrote the values, so that not every replica stores a copy.
+ * Untuned.
+ */
 const graceMs = 2_000
 const retryMs = 5_000
 
@@ -75,7 +78,7 @@ export class Rescue {
     const scan = this.#scan
     if (scan === undefined) return none
     if (input.kind === 'page-failed') return this.#retry(scan.space, new SkeinError('store_damaged', input.why), nowMs)
-    scan.state = { values: valuesIn(scan.space, input.rows, input.snapshot), isLast: input.done }
+    scan.state = { values: rescuableValues(scan.space, input.rows, input.snapshot), isLast: input.done }
     return none
   }
 
@@ -106,7 +109,11 @@ function hasUnseenWrites({ vector, deletion }: Space, node: string): boolean {
   return [...vector].some(([origin, seq]) => nodeOf(origin) === node && seq > (deletion?.seen.get(origin) ?? 0))
 }
 
-function* valuesIn(space: Space, rows: readonly Row[], snapshot: RowReader): Generator<RescuedValue, void, void> {
+function* rescuableValues(
+  space: Space,
+  rows: readonly Row[],
+  snapshot: RowReader,
+): Generator<RescuedValue, void, void> {
   for (const [rowKey, row] of rows) {
     const entry = space.entries.fromRow(entryKeyOf(rowKey), row, snapshot)
     yield* unseenValues(entry, space.deletion?.seen ?? new Map())

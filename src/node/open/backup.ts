@@ -1,6 +1,6 @@
 /**
- * Backs up a whole data directory to one file while the node writes, and restores it. The node of a restored directory
- * takes a new incarnation when it opens, as every node does. So it uses no dot of the time after the backup again.
+ * Backs up a whole data directory to one file while the node keeps writing, and restores it. Like any node, a restored
+ * one starts a new epoch when it opens, so it never reuses a dot issued after the backup.
  */
 import { nodeKey } from '../storage/node-of-store.ts'
 import { randomBytes } from 'node:crypto'
@@ -9,13 +9,13 @@ import { dirname, resolve } from 'node:path'
 import { binaryString, equalBytes } from '../../base/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { checkOptions } from '../../base/options.ts'
-import { advance, backupBytes, chunkBytes, endBytes, headline } from '../storage/backup-bytes.ts'
+import { advanceHashChain, backupBytes, chunkBytes, trailerBytes, backupHeader } from '../storage/backup-bytes.ts'
 import type { SkeinNode } from '../node.ts'
-import { keepIdentity } from '../security/identity.ts'
+import { restoreIdentity } from '../security/identity.ts'
 import { pathExists, syncDirectory } from '../../store/directory.ts'
 
-const mostKey = 64 * 1024
-const mostValue = 64 * 1024 * 1024
+const maxKeyBytes = 64 * 1024
+const maxValueBytes = 64 * 1024 * 1024
 
 export interface BackupReport {
   readonly rows: number
@@ -28,12 +28,14 @@ export async function backup(node: SkeinNode, to: string): Promise<BackupReport>
   return saveBackup(backupBytes(await node.rows()), to)
 }
 
-/** Writes the pieces of a backup to a file. The file gets its name only after it was read back and found complete. */
+/**
+ * Writes the chunks of a backup to a file. The file gets its final name only after it has been read back and verified.
+ */
 export async function saveBackup(pieces: AsyncIterable<Uint8Array>, to: string): Promise<BackupReport> {
   const file = resolve(to)
   await mustNotExist(file)
   const partial = `${file}.${randomBytes(4).toString('hex')}.partial`
-  const handle = await named(partial, open(partial, 'wx', 0o600))
+  const handle = await withPathInError(partial, open(partial, 'wx', 0o600))
   try {
     for await (const piece of pieces) await handle.writeFile(piece)
     await handle.sync()
@@ -47,9 +49,9 @@ export async function saveBackup(pieces: AsyncIterable<Uint8Array>, to: string):
     })
     return report
   } catch (error) {
-    // An error of the file system concerns this file. An error of the node is passed on unchanged.
-    const isOfFile = error instanceof Error && 'syscall' in error
-    throw isOfFile ? new SkeinError('file_failed', `${file} cannot be written`, {}, error) : error
+    // A file system error concerns this file. An error from the node propagates unchanged.
+    const isFileError = error instanceof Error && 'syscall' in error
+    throw isFileError ? new SkeinError('file_failed', `${file} cannot be written`, {}, error) : error
   } finally {
     await handle.close().catch(() => undefined)
     await rm(partial, { force: true })
@@ -57,7 +59,7 @@ export async function saveBackup(pieces: AsyncIterable<Uint8Array>, to: string):
   }
 }
 
-/** Reads a whole backup, and throws if it is incomplete or damaged. */
+/** Reads a whole backup, and throws if it is truncated or corrupt. */
 async function checkBackup(file: string, signal?: AbortSignal): Promise<BackupReport> {
   let report: BackupReport | undefined
   for await (const _ of readBackup(file, (checked) => (report = checked))) signal?.throwIfAborted()
@@ -94,7 +96,7 @@ export async function restore(file: string, to: string, options: RestoreOptions 
         })
   let report = await checkBackup(file, signal)
   let written = 0
-  const partial = await named(dir, mkdtemp(`${dir}.`))
+  const partial = await withPathInError(dir, mkdtemp(`${dir}.`))
   let owner: Uint8Array | undefined
   try {
     const { openLevelStore } = await import('../../store/level.ts')
@@ -109,15 +111,15 @@ export async function restore(file: string, to: string, options: RestoreOptions 
         written += rows.length
         onProgress?.(written, report.rows)
       }
-      // One last synced write makes all that came before durable too.
+      // A final synced write makes all earlier ones durable too.
       await store.write(store.batch(), 'disk')
       owner = store.get(nodeKey)
     } finally {
       await store.close()
     }
-    if (key !== undefined) await keepIdentity(partial, key, owner && binaryString(owner))
+    if (key !== undefined) await restoreIdentity(partial, key, owner && binaryString(owner))
     await mustNotExist(dir)
-    await named(dir, rename(partial, dir))
+    await withPathInError(dir, rename(partial, dir))
   } catch (error) {
     // This call created the directory, under a random name.
     await rm(partial, { recursive: true, force: true })
@@ -128,7 +130,7 @@ export async function restore(file: string, to: string, options: RestoreOptions 
 }
 
 /** Turns a failure of the file system into an error that names the path. */
-async function named<T>(path: string, work: Promise<T>): Promise<T> {
+async function withPathInError<T>(path: string, work: Promise<T>): Promise<T> {
   try {
     return await work
   } catch (error) {
@@ -138,23 +140,23 @@ async function named<T>(path: string, work: Promise<T>): Promise<T> {
 
 async function* readBackup(
   file: string,
-  checked: (report: BackupReport) => void,
+  onVerified: (report: BackupReport) => void,
 ): AsyncGenerator<(readonly [Uint8Array, Uint8Array])[], void, void> {
   const handle = await open(file, 'r').catch((error: unknown) => {
     throw new SkeinError('backup_invalid', `${file} cannot be read`, {}, error)
   })
   try {
     const { size } = await handle.stat()
-    const last = size - endBytes
-    const head = await read(handle, 0, headline.length)
-    if (!head.equals(headline)) throw invalid('it does not begin as one')
-    if (last < headline.length) throw invalid('it is cut short')
-    const end = await read(handle, last, endBytes)
+    const last = size - trailerBytes
+    const head = await read(handle, 0, backupHeader.length)
+    if (!head.equals(backupHeader)) throw invalid('it does not begin as one')
+    if (last < backupHeader.length) throw invalid('it is cut short')
+    const end = await read(handle, last, trailerBytes)
     if (end.readBigUInt64BE(0) !== 0n) throw invalid('it is cut short, or is longer than it says')
     const chain = new Uint32Array(4)
     let count = 0
-    for (let at = headline.length; at < last;) {
-      // Usually more than one piece, because a piece ends with a whole record.
+    for (let at = backupHeader.length; at < last;) {
+      // Read more than one chunk's worth, because a chunk ends on a record boundary.
       let bytes = await read(handle, at, Math.min(2 * chunkBytes, last - at))
       const rows: (readonly [Uint8Array, Uint8Array])[] = []
       let length = 0
@@ -164,7 +166,7 @@ async function* readBackup(
         const valueLength = key > bytes.length ? 0 : bytes.readUInt32BE(length + 4)
         const value = key + keyLength
         const next = value + valueLength
-        if (keyLength === 0 || keyLength > mostKey || valueLength > mostValue || at + next > last) {
+        if (keyLength === 0 || keyLength > maxKeyBytes || valueLength > maxValueBytes || at + next > last) {
           throw invalid(`the record at byte ${at + length} is not one`)
         }
         if (next > bytes.length) bytes = await read(handle, at, next)
@@ -172,7 +174,7 @@ async function* readBackup(
         length = next
         count++
       }
-      advance(chain, bytes.subarray(0, length))
+      advanceHashChain(chain, bytes.subarray(0, length))
       yield rows
       at += length
     }
@@ -180,7 +182,7 @@ async function* readBackup(
     for (const [i, lane] of chain.entries()) {
       if (lane !== end.readUInt32BE(16 + 4 * i)) throw invalid('its checksum is wrong')
     }
-    checked({ rows: count, sizeBytes: size })
+    onVerified({ rows: count, sizeBytes: size })
   } finally {
     await handle.close()
   }
@@ -193,6 +195,6 @@ async function read(handle: FileHandle, at: number, length: number): Promise<Buf
   return buffer.subarray(0, bytesRead)
 }
 
-function invalid(why: string): SkeinError {
-  return new SkeinError('backup_invalid', `this is no whole Skein backup: ${why}`)
+function invalid(reason: string): SkeinError {
+  return new SkeinError('backup_invalid', `this is no whole Skein backup: ${reason}`)
 }

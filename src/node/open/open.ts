@@ -6,11 +6,11 @@ import { createHash, randomBytes } from 'node:crypto'
 import { resolve } from 'node:path'
 import { utf8Length } from '../../base/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
-import { anything, check, listOf as arrayOf, number, object, oneOf, text, truth } from '../../base/schema.ts'
+import { anything, check, listOf as arrayOf, number, object, oneOf, string, boolean } from '../../base/schema.ts'
 import type { Schema } from '../../base/schema.ts'
 import type { Retention } from '../../replica/prune.ts'
 import { SkeinNode } from '../node.ts'
-import { holdsSpace, type NetworkConfig } from '../node-config.ts'
+import { matchesSpacePattern, type NetworkConfig } from '../node-config.ts'
 import type { ArbiterSource } from '../fleet/checked-arbiter.ts'
 import { RegisteredRules, type CustomRule } from '../conflicts/custom-rules.ts'
 import { dropOwner, noteOwner, ownerOf } from '../storage/data-dir.ts'
@@ -24,7 +24,7 @@ import { loadLibp2p, products, type ProductOptions } from '../../products.ts'
 import { limits } from '../../base/limits.ts'
 import { openMemoryStore } from '../../store/memory-store.ts'
 import type { Store } from '../../store/store.ts'
-import { isName, withNames } from '../../transport/names.ts'
+import { isDnsAddress, withDnsAddresses } from '../../transport/names.ts'
 import { parseWsAddress } from '../../transport/address.ts'
 import { isMultiaddress, multiaddressText, parseMultiaddress } from '../../transport/multiaddress.ts'
 import type { Identity, Transport, TransportEvent } from '../../transport/transport.ts'
@@ -40,31 +40,32 @@ import type { NodeId } from '../../wire/frame.ts'
 export interface OpenOptions extends ProductOptions {
   /** The data directory. It is created if it does not exist. */
   readonly dir?: string
-  /** Keeps nothing on disk. Takes the place of `dir`. */
+  /** Keeps nothing on disk. Use instead of `dir`. */
   readonly memory?: boolean
   /**
-   * The agent of writes that name none. The default is `local`. In a fleet the node's id follows, because agents with the same name share
-   * their claims.
+   * The agent for writes that do not specify one. The default is `local`, followed in a fleet by the node id, because
+   * agents with the same name share their claims.
    */
   readonly agent?: string
   /**
-   * What `durable` means for a write that does not say. The default is `disk`, or `memory` for a node without a
+   * The durability of writes that do not specify one. The default is `disk`, or `memory` for a node without a
    * directory.
    */
   readonly durability?: Durability
   /**
-   * How long history is kept, and how much of it for each space. The default is a day and 64 MiB. `auditMs`: how long the audit is kept. Without
-   * it, its newest 500,000 lines are. `tasksMs`: how long finished tasks are kept, 30 days by default. Those with a receipt are kept for ten years.
+   * Log retention, by age and by size per space. The default is one day and 64 MiB. `auditMs` is the retention of the
+   * audit log, which by default keeps its newest 500,000 lines. `tasksMs` is the retention of finished tasks, 30 days
+   * by default; those with a receipt are kept for ten years.
    */
   readonly log?: Partial<Retention> & { readonly auditMs?: number; readonly tasksMs?: number }
   /** Memory for the cache of entries, for all spaces together. */
   readonly cacheBytes?: number
-  /** What to do with a damaged directory: refuse to open it, or move it aside and start with an empty one. */
+  /** What to do with a corrupt directory: refuse to open it, or quarantine it and start with an empty one. */
   readonly onDamage?: 'refuse' | 'set-aside'
   /**
-   * Where other nodes can dial this one: `ws://127.0.0.1:7400`, or over libp2p `/ip4/127.0.0.1/tcp/7400`. Port 0 takes a free port. If
-   * there are addresses of both kinds, other nodes are told the first. By default, a node that joins others without a fleet key listens at
-   * a free port of 127.0.0.1; with `[]` it does not listen.
+   * Where other nodes can dial this one: `ws://127.0.0.1:7400`, or over libp2p `/ip4/127.0.0.1/tcp/7400`. Port 0 picks
+   * a free port. If there are addresses of both kinds, the first is advertised. By default, a node that joins others
+   * without a fleet key listens on a free port of 127.0.0.1; with `[]` it does not listen.
    */
   readonly listen?: string | readonly string[]
   /**
@@ -72,25 +73,28 @@ export interface OpenOptions extends ProductOptions {
    */
   readonly advertise?: string | readonly string[]
   /**
-   * A bucket through which this node exchanges changes with all others that have it: `s3://bucket/prefix`, or `git:origin` for a remote of the clone
-   * in which the program runs. Without a `dir`, it implies
-   * `memory: true`.
+   * A bucket through which this node exchanges changes with all other nodes that use it: `s3://bucket/prefix`, or
+   * `git:origin` for a remote of the clone in which the application runs. Without a `dir`, it implies `memory: true`.
    */
   readonly bucket?: string
-  /** Returns the keys of the bucket, for roles whose keys change. By default the environment has them, in `AWS_ACCESS_KEY_ID` and the like. */
+  /**
+   * Returns the bucket's credentials, for roles whose keys rotate. By default they are read from `AWS_ACCESS_KEY_ID`
+   * and related environment variables.
+   */
   readonly credentials?: () => Promise<Credentials> | Credentials
   /** Nodes to contact first. This node learns of the other members from them, and remembers their addresses. */
   readonly join?: string | readonly string[]
   /**
-   * Waits until this node and the other members have each other's changes, as `node.synced()` does: for this many milliseconds, or 10 s if
-   * `true`. After that `openNode` closes the node and fails with `not_reached`. Needs `join` or `bucket`.
+   * Waits until this node and the other members have each other's changes, as `node.synced()` does, for this many
+   * milliseconds, or 10 s if `true`. On timeout, `openNode` closes the node and rejects with `not_reached`. Requires
+   * `join` or `bucket`.
    */
   readonly synced?: boolean | number
-  /** The name of the fleet, the same on all its nodes. Nodes of other fleets are refused. */
+  /** The name of the fleet, which must be the same on all its nodes. Nodes of other fleets are rejected. */
   readonly fleet?: string
   /**
-   * The secret key that the nodes of a fleet share. Without one, a node connects only to nodes on this host. If there are several, all are
-   * accepted and the first is preferred, so that a fleet can change its key.
+   * The secret key that the nodes of a fleet share. Without one, a node connects only to nodes on this host. If there
+   * are several, all are accepted and the first is preferred, which allows key rotation.
    */
   readonly fleetKey?: string | readonly string[]
   /** Certificates for `wss:` addresses, as PEM. */
@@ -105,15 +109,18 @@ export interface OpenOptions extends ProductOptions {
    * Both use libp2p.
    */
   readonly libp2p?: { readonly relay?: boolean; readonly discover?: boolean }
-  /** As people call the node: the name of its host by default. */
+  /** The node's display name: its host name by default. */
   readonly name?: string
   /** The location of the node, such as a rack or a data centre. There are fewer links between zones. */
   readonly zone?: string
-  /** The spaces of other nodes that this one holds too: all, or those with these names. `runs-*` stands for all names with that prefix. */
+  /**
+   * Which spaces of other nodes this one replicates: all, or those with these names. `runs-*` matches all names with
+   * that prefix.
+   */
   readonly spaces?: 'all' | readonly string[]
   /**
-   * The members that logs are kept for until they have caught up: `auto` for all that were ever met, `manual` for those
-   * that an operator adds.
+   * The members for which logs are retained until they have caught up: `auto` for every member ever connected, `manual`
+   * for those that an operator adds.
    */
   readonly roster?: 'auto' | 'manual'
   /** Transports of your own. They replace the built-in ones. */
@@ -124,82 +131,95 @@ export interface OpenOptions extends ProductOptions {
    */
   readonly conflicts?: WorkflowOptions
   /**
-   * Decides which node may do an exclusive task: `s3://bucket/prefix`, `git:origin`, `postgres://user@host/database`, `node:` and the id of a node, or
-   * storage of your own. All nodes of the fleet need the same one. The default is the `bucket`, if there is one.
+   * Decides which node may run an exclusive task: `s3://bucket/prefix`, `git:origin`, `postgres://user@host/database`,
+   * `node:` followed by a node id, or storage of your own. All nodes of the fleet must use the same one. The default is
+   * the `bucket`, if there is one.
    */
   readonly arbiter?: string | Arbiter
-  /** A file with the keys of the arbiter, in lines such as `AWS_ACCESS_KEY_ID=…` or `PGPASSWORD=…`. By default the environment has them. */
+  /**
+   * A file with the arbiter's credentials, as lines such as `AWS_ACCESS_KEY_ID=…` or `PGPASSWORD=…`. By default they
+   * are read from the environment.
+   */
   readonly arbiterKeyFile?: string
-  /** How long a node that disappeared keeps its exclusive tasks: 60,000 by default, 600,000 with a git remote, and the same on all nodes. */
+  /**
+   * How long an unreachable node keeps its exclusive tasks: 60,000 by default, or 600,000 with a git remote. Must be
+   * the same on all nodes.
+   */
   readonly arbiterSessionMs?: number
   /** The functions of rules of kind `custom`. A rule refers to one by name and version. */
   readonly customRules?: readonly CustomRule[]
   /** Callbacks for logs and metrics, or a function that returns them for the id of the node. */
   readonly observer?: Observer | ((node: string) => Observer)
-  /** Called when a connection between nodes is refused or ends with an error. */
+  /** Called when a connection between nodes is rejected or ends with an error. */
   readonly tell?: (event: TransportEvent) => void
 }
 
-/** As the AWS SDK returns them. */
+/** Credentials in the shape that the AWS SDK returns. */
 interface Credentials {
   readonly accessKeyId: string
   readonly secretAccessKey: string
   readonly sessionToken?: string
 }
 
-/** A guess: some times as long as an arbiter takes to answer. Only tests need so little. */
-const leastSessionMs = 1_000
+/** Untuned: a few times an arbiter's response time. Only tests need a session this short. */
+const minSessionMs = 1_000
 
 const amount = { ...number, minimum: 0 }
-/** Only the form. What depends on other options, or on the place, is checked below. */
-const own = {
-  'dir?': { ...text, minLength: 1 },
-  'memory?': truth,
-  'agent?': text,
+/** Validates only the shape. Constraints that depend on other options or on the environment are checked below. */
+const coreOptions = {
+  'dir?': { ...string, minLength: 1 },
+  'memory?': boolean,
+  'agent?': string,
   'durability?': oneOf(['memory', 'os', 'disk']),
   'log?': object({ 'keepMs?': amount, 'keepBytes?': amount, 'auditMs?': amount, 'tasksMs?': amount }),
   'cacheBytes?': amount,
   'onDamage?': oneOf(['refuse', 'set-aside']),
   'listen?': anything,
   'advertise?': anything,
-  'bucket?': text,
+  'bucket?': string,
   'credentials?': anything,
   'join?': anything,
   'synced?': anything,
-  'fleet?': text,
+  'fleet?': string,
   'fleetKey?': anything,
   'tls?': anything,
   'transport?': oneOf(['ws', 'libp2p']),
-  'libp2p?': object({ 'relay?': truth, 'discover?': truth }),
-  'name?': text,
-  'zone?': text,
+  'libp2p?': object({ 'relay?': boolean, 'discover?': boolean }),
+  'name?': string,
+  'zone?': string,
   'spaces?': anything,
   'roster?': oneOf(['auto', 'manual']),
   'transports?': arrayOf(anything),
   'conflicts?': anything,
   'arbiter?': anything,
-  'arbiterKeyFile?': text,
-  'arbiterSessionMs?': { ...number, minimum: leastSessionMs },
+  'arbiterKeyFile?': string,
+  'arbiterSessionMs?': { ...number, minimum: minSessionMs },
   'customRules?': arrayOf(anything),
   'observer?': anything,
   'tell?': anything,
 } satisfies Record<`${Exclude<keyof OpenOptions, keyof ProductOptions>}?`, Schema>
-const ofProducts = products.flatMap((one): readonly string[] => ('part' in one ? one.part.options : []))
-export const openForm = object({ ...own, ...Object.fromEntries(ofProducts.map((name) => [`${name}?`, anything])) })
+const pluginOptions = products.flatMap((plugin): readonly string[] => ('part' in plugin ? plugin.part.options : []))
+export const openOptionsSchema = object({
+  ...coreOptions,
+  ...Object.fromEntries(pluginOptions.map((name) => [`${name}?`, anything])),
+})
 
 const dayMs = 24 * 60 * 60 * 1000
 
-/** A node that holds exclusive tasks writes to the arbiter four times in a session, and a git remote takes few pushes. */
+/**
+ * A node that holds exclusive tasks writes to the arbiter four times per session, and a git remote accepts only a low
+ * rate of pushes.
+ */
 const remoteSessionMs = 600_000
-/** A guess: the longest label of a host name has 63. */
-const mostNameBytes = 64
+/** Untuned: a host name label has at most 63 bytes. */
+const maxNameBytes = 64
 
 /** Opens a node in this process. With `listen` or `join` it is part of a fleet. Open it once, share it, and close it at the end. */
 export async function openNode(options: OpenOptions): Promise<SkeinNode> {
   const node = await open(options)
   const { synced = false, observer } = options
   if (synced === false) {
-    if (observer === undefined) warnWhereUnreached(node)
+    if (observer === undefined) warnIfIsolated(node)
     return node
   }
   try {
@@ -211,18 +231,24 @@ export async function openNode(options: OpenOptions): Promise<SkeinNode> {
   }
 }
 
-/** Half the time in which nodes that start together find each other. A guess. After a pause of this process, the other half is left. */
+/**
+ * Half the time that nodes starting together need to find each other. Untuned. It is awaited twice, so that one half
+ * remains after this process has been paused.
+ */
 const unreachedMs = 1_000
 
-/** Warns if the node has met no other after a while: it works alone, which looks like an empty fleet. An observer gets events instead. */
-function warnWhereUnreached(node: SkeinNode): void {
+/**
+ * Warns if the node has not connected to any other after a while, since it then runs alone, which looks like an empty
+ * fleet. A node with an observer gets events instead.
+ */
+function warnIfIsolated(node: SkeinNode): void {
   if (node.status().unreached.length === 0) return
   const warn = (): void => {
     const { state, unreached } = node.status()
     if (state === 'closed' || node.peers.list().some((peer) => peer.state !== 'unknown')) return
     for (const { address, why } of unreached) {
-      const what = `this node has met no other yet. ${address}: ${why}. It is tried again from time to time.`
-      process.emitWarning(what, 'SkeinWarning', 'not_reached')
+      const message = `this node has met no other yet. ${address}: ${why}. It is tried again from time to time.`
+      process.emitWarning(message, 'SkeinWarning', 'not_reached')
     }
   }
   setTimeout(() => setTimeout(warn, unreachedMs).unref(), unreachedMs).unref()
@@ -230,7 +256,7 @@ function warnWhereUnreached(node: SkeinNode): void {
 
 async function open(options: OpenOptions): Promise<SkeinNode> {
   if (typeof options !== 'object' || options === null) throw invalid('give an object with a dir, or memory: true')
-  check(openForm, options, 'openNode')
+  check(openOptionsSchema, options, 'openNode')
   const {
     bucket,
     dir: named,
@@ -240,15 +266,15 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
     cacheBytes = 32 * 1024 * 1024,
   } = options
   if ((named === undefined) === !memory) throw invalid('give a dir, or memory: true')
-  // The program may change its working directory while the node is open.
+  // The application may change its working directory while the node is open.
   const dir = named && resolve(named)
   if (agent !== undefined) checkName(agent, 'agent name', limits.agentBytes)
   const { durability = memory ? 'memory' : 'disk' } = options
   if (memory && durability !== 'memory') throw invalid(`with memory: true nothing is kept at durability ${durability}`)
   const { auditMs, tasksMs, ...retention } = { keepMs: dayMs, keepBytes: 64 * 1024 * 1024, ...options.log }
   const fleetKeys = parseFleetKeys(listOf('fleetKey', options.fleetKey))
-  const carrier = bucketOf(options, fleetKeys)
-  const networking = networkingOf(options, fleetKeys, carrier)
+  const bucketStore = bucketOf(options, fleetKeys)
+  const networking = networkingOf(options, fleetKeys, bucketStore)
   const { synced = false, join = [] } = options
   if (typeof synced !== 'boolean' && !(typeof synced === 'number' && synced > 0)) {
     throw invalid('synced is true, or a number of milliseconds')
@@ -258,15 +284,15 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
   }
   const workflow = options.conflicts && endpointsOf(options.conflicts)
   const { observer, customRules = [] } = options
-  const arbiter = arbiterOf(options, carrier)
+  const arbiter = arbiterOf(options, bucketStore)
   const isRemote = arbiter?.name.startsWith('git:') === true
   const { arbiterSessionMs: sessionMs = isRemote ? remoteSessionMs : undefined } = options
   const custom = new RegisteredRules(customRules)
-  const parts = await Promise.all(products.flatMap((one) => ('part' in one ? one.part.make(options) : [])))
+  const parts = await Promise.all(products.flatMap((plugin) => ('part' in plugin ? plugin.part.make(options) : [])))
   let opened: SkeinNode | undefined
-  const store = dir === undefined ? openMemoryStore() : await openedIn(dir, onDamage, networking !== undefined)
+  const store = dir === undefined ? openMemoryStore() : await openDataDir(dir, onDamage, networking !== undefined)
   try {
-    // The store is locked by now, and it is one of ours. So a key may be created in its directory.
+    // By now the store is locked and known to be a Skein store, so a key may be created in its directory.
     const identity = dir === undefined ? ephemeralIdentity() : await openIdentity(dir, nodeOfStore(store))
     const network = await networking?.(identity, (node, address) =>
       opened?.network.feed({ kind: 'found', node, address }),
@@ -286,14 +312,14 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
       fresh: () => randomBytes(8).toString('hex'),
       now: Date.now,
       custom,
-      ...(options.name !== undefined && { name: nameIn(options.name) }),
+      ...(options.name !== undefined && { name: checkNodeName(options.name) }),
       release: ownVersion(),
       ...(network && { network }),
       ...(workflow && { workflow }),
       parts,
       ...(arbiter && { arbiter }),
       ...(sessionMs !== undefined && { sessionMs }),
-      ...(observer && { observer: apart(typeof observer === 'function' ? observer(id) : observer) }),
+      ...(observer && { observer: isolateObserver(typeof observer === 'function' ? observer(id) : observer) }),
     })
     if (network?.name !== undefined) await continueAs(opened, network.name)
     if (dir !== undefined) noteOwner(dir, { pid: process.pid, since: new Date().toISOString() })
@@ -304,35 +330,38 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
   }
 }
 
-/** A guess: a gigabyte arrives within this time. */
+/** Untuned: long enough to receive a gigabyte. */
 const historyMs = 60_000
 
-/** Once all is here that was written under the name, its history goes on. Otherwise this node is one more writer in each space. */
+/**
+ * Resumes the origin of an inherited name, once everything written under it has arrived. Otherwise this node becomes an
+ * additional writer in each space.
+ */
 async function continueAs(node: SkeinNode, name: string): Promise<void> {
-  const isHere = await node.synced({ timeoutMs: historyMs }).then(
+  const isSynced = await node.synced({ timeoutMs: historyMs }).then(
     () => true,
     () => false,
   )
-  if (isHere) node.network.feed({ kind: 'incarnation', incarnation: name })
+  if (isSynced) node.network.feed({ kind: 'incarnation', incarnation: name })
 }
 
 /**
- * Opens the store, and notes this process in the directory. Another process that finds it locked can then name this
- * one.
+ * Opens the store, and records this process as the directory's owner, so that another process that finds it locked can
+ * identify this one.
  */
-async function openedIn(dir: string, onDamage: 'refuse' | 'set-aside', hasPeers: boolean): Promise<Store> {
-  // Programs that live for seconds have no directory, and need not wait until this is loaded.
+async function openDataDir(dir: string, onDamage: 'refuse' | 'set-aside', hasPeers: boolean): Promise<Store> {
+  // Loaded lazily: short-lived applications have no directory, and should not pay for the import.
   const { openLevelStore } = await import('../../store/level.ts')
   const store = await openLevelStore({ dir, onDamage, hasPeers }).catch((error: unknown) => {
     const owner = error instanceof SkeinError && error.code === 'store_locked' ? ownerOf(dir) : undefined
     if (owner === undefined) throw error
-    const what = `${dir} is open in process ${owner.pid} since ${owner.since}`
-    throw new SkeinError('store_locked', what, { dir, pid: owner.pid }, error)
+    const message = `${dir} is open in process ${owner.pid} since ${owner.since}`
+    throw new SkeinError('store_locked', message, { dir, pid: owner.pid }, error)
   })
   noteOwner(dir, { pid: process.pid, since: new Date().toISOString(), isOpening: true })
   const close = store.close.bind(store)
   store.close = () => {
-    // Remove the note before the lock is released. Afterwards it may be the note of another process.
+    // Remove the owner file before releasing the lock. Afterwards it may belong to another process.
     dropOwner(dir)
     return close()
   }
@@ -340,11 +369,11 @@ async function openedIn(dir: string, onDamage: 'refuse' | 'set-aside', hasPeers:
 }
 
 /** Rethrows errors of an observer after the current work, as uncaught exceptions. They must not interrupt a commit or a step. */
-function apart(observer: Observer): Observer {
+function isolateObserver(observer: Observer): Observer {
   const calls = new Map<string | symbol, unknown>()
-  const safe = (call: (...told: unknown[]) => void, ...told: unknown[]): void => {
+  const safe = (call: (...args: unknown[]) => void, ...args: unknown[]): void => {
     try {
-      call.apply(observer, told)
+      call.apply(observer, args)
     } catch (error) {
       queueMicrotask(() => {
         throw error
@@ -354,7 +383,7 @@ function apart(observer: Observer): Observer {
   return new Proxy(observer, {
     get(_, name) {
       if (!calls.has(name)) {
-        const call = observer[name as keyof Observer] as ((...told: unknown[]) => void) | undefined
+        const call = observer[name as keyof Observer] as ((...args: unknown[]) => void) | undefined
         calls.set(name, call && safe.bind(undefined, call))
       }
       return calls.get(name)
@@ -377,24 +406,24 @@ function arbiterOf(
     return { name: 'the arbiter of this program', open: () => arbiter }
   }
   try {
-    const place = placeOfArbiter(arbiter)
-    if (place.kind === 'node') return { name: place.name, open: (memberArbiter) => memberArbiter(place.node) }
-    return { name: place.name, open: () => openPlace(place, { environment: process.env, keyFile }) }
+    const location = placeOfArbiter(arbiter)
+    if (location.kind === 'node') return { name: location.name, open: (memberArbiter) => memberArbiter(location.node) }
+    return { name: location.name, open: () => openPlace(location, { environment: process.env, keyFile }) }
   } catch (error) {
     throw invalid(`arbiter: ${(error as Error).message}`)
   }
 }
 
-function nameIn(name: string): string {
+function checkNodeName(name: string): string {
   const isName = name !== '' && name.isWellFormed() && !/\p{Cc}/u.test(name)
-  if (!isName || utf8Length(name) > mostNameBytes) throw invalid(`name is a text of 1 to ${mostNameBytes} bytes`)
+  if (!isName || utf8Length(name) > maxNameBytes) throw invalid(`name is a text of 1 to ${maxNameBytes} bytes`)
   return name
 }
 
-type Found = (node: NodeId, address: string) => void
+type OnDiscovered = (node: NodeId, address: string) => void
 
 interface Networking extends NetworkConfig {
-  /** Members that have only a bucket hand their names on: the id of the node, and its incarnation. */
+  /** The name that a bucket-only member inherits from an earlier one. It serves as both the node id and the epoch. */
   readonly name?: string | undefined
 }
 
@@ -405,19 +434,19 @@ function networkingOf(
   options: OpenOptions,
   fleetKeys: readonly Uint8Array[],
   bucket: BucketStoreOptions | undefined,
-): ((identity: Identity & { readonly node: string }, found: Found) => Promise<Networking>) | undefined {
+): ((identity: Identity & { readonly node: string }, found: OnDiscovered) => Promise<Networking>) | undefined {
   const join = listOf('join', options.join)
-  const addresses = (name: 'listen' | 'advertise', usual?: string): readonly string[] =>
-    listOf(name, options[name] ?? usual).map((at) => (isPlain(at) ? plainAddress(at, options) : at))
+  const addresses = (name: 'listen' | 'advertise', fallback?: string): readonly string[] =>
+    listOf(name, options[name] ?? fallback).map((at) => (isPlain(at) ? plainAddress(at, options) : at))
   const advertise = addresses('advertise')
   const { fleet = 'default', zone = '', spaces = 'all', roster = 'auto', transports, transport = 'ws' } = options
-  // Check the addresses now. Otherwise this node, or those that are told of an invalid address, would try it for ever
-  // without an error.
-  for (const one of transports === undefined ? [...join.filter((at) => !isName(at)), ...advertise] : []) {
-    if (isMultiaddress(one)) parseMultiaddress(one)
-    else parseWsAddress(one)
+  // Validate the addresses now. Otherwise this node, or those that learn an invalid address from it, would retry it
+  // forever without an error.
+  for (const address of transports === undefined ? [...join.filter((at) => !isDnsAddress(at)), ...advertise] : []) {
+    if (isMultiaddress(address)) parseMultiaddress(address)
+    else parseWsAddress(address)
   }
-  const dialsWs = join.some((one) => kindOf(one, transport) === 'ws')
+  const dialsWs = join.some((address) => kindOf(address, transport) === 'ws')
   // Two nodes that only dial never meet, so listen by default. Without a key, the whole fleet is on this host and can dial a loopback
   // address. A node with certificates may not want connections without them.
   const isLocal = fleetKeys.length === 0 && options.tls === undefined && dialsWs
@@ -432,20 +461,21 @@ function networkingOf(
   if (options.listen === undefined && join.length === 0 && transports === undefined && !discovers && !bucket) {
     return undefined
   }
-  const holds = (space: string): boolean => holdsSpace(names, space)
+  const holds = (space: string): boolean => matchesSpacePattern(names, space)
   const base = { zone, fleet: fleetIdOf(fleet), roster, holds }
   const { dir, tell } = options
   const common = { fleet: base.fleet, fleetKeys, holds, isHost: dir !== undefined, ...(tell && { tell }) }
   const hasOnlyBucket = dir === undefined && transports === undefined && listen.length + join.length === 0 && !discovers
   return async (identity, found) => {
     if (bucket !== undefined && hasOnlyBucket) {
-      const carrier = openBucketTransport({ ...common, ...bucket, member: { id: identity.node as NodeId } })
-      return { ...base, transports: [carrier], join: [bucket.name], name: await carrier.takeName() }
+      const bucketTransport = openBucketTransport({ ...common, ...bucket, member: { id: identity.node as NodeId } })
+      return { ...base, transports: [bucketTransport], join: [bucket.name], name: await bucketTransport.takeName() }
     }
-    const carried = transports ?? (await carriers({ listen, join, advertise, fleetKeys, identity, found }, options))
-    if (bucket === undefined) return { ...base, transports: carried, join }
-    const carrier = openBucketTransport({ ...common, ...bucket })
-    return { ...base, transports: [...carried, carrier], join: [...join, bucket.name] }
+    const networkTransports =
+      transports ?? (await openTransports({ listen, join, advertise, fleetKeys, identity, found }, options))
+    if (bucket === undefined) return { ...base, transports: networkTransports, join }
+    const bucketTransport = openBucketTransport({ ...common, ...bucket })
+    return { ...base, transports: [...networkTransports, bucketTransport], join: [...join, bucket.name] }
   }
 }
 
@@ -454,26 +484,26 @@ function bucketOf(
   fleetKeys: readonly Uint8Array[],
 ): BucketStoreOptions | undefined {
   if (bucket === undefined) return undefined
-  const missing = (what: string): SkeinError => new SkeinError('bucket_refused', what)
+  const missing = (message: string): SkeinError => new SkeinError('bucket_refused', message)
   const keysIn = async (): Promise<Variables> => {
     if (credentials === undefined) return process.env
     const { accessKeyId, secretAccessKey, sessionToken } = await credentials()
     return { AWS_ACCESS_KEY_ID: accessKeyId, AWS_SECRET_ACCESS_KEY: secretAccessKey, AWS_SESSION_TOKEN: sessionToken }
   }
   try {
-    const place = placeOfBucket(bucket)
+    const location = placeOfBucket(bucket)
     const keys = { environment: process.env, keysIn, missing }
-    const isHere = place.remote === undefined && isLoopback(new URL(bucketAt(place, keys).url).hostname)
-    if (fleetKeys.length === 0 && !isHere) {
+    const isLocal = location.remote === undefined && isLoopback(new URL(bucketAt(location, keys).url).hostname)
+    if (fleetKeys.length === 0 && !isLocal) {
       throw new TypeError('without a fleetKey, everybody who can read the bucket could read all spaces')
     }
-    return { name: place.name, storage: storageAt(place, keys), fleetKeys }
+    return { name: location.name, storage: storageAt(location, keys), fleetKeys }
   } catch (error) {
     throw invalid(`bucket: ${(error as Error).message}`)
   }
 }
 
-/** `127.0.0.1:7400`, as the command line takes it. */
+/** Reports whether an address is a bare `host:port`, as the command line accepts. */
 function isPlain(address: string): boolean {
   return /^(?:\[[^\]]+\]|[^/:[\]]+):\d{1,5}$/.test(address)
 }
@@ -485,50 +515,53 @@ function plainAddress(address: string, { transport, tls }: OpenOptions): string 
   return `${tls?.cert === undefined ? 'ws' : 'wss'}://${address}`
 }
 
-interface Meeting {
+interface TransportSetup {
   readonly listen: readonly string[]
   readonly join: readonly string[]
   readonly advertise: readonly string[]
   readonly fleetKeys: readonly Uint8Array[]
   readonly identity: Identity
-  readonly found: Found
+  readonly found: OnDiscovered
 }
 
 type TransportKind = NonNullable<OpenOptions['transport']>
 
-/** The transport for an address. A name such as `dns:host:7400` uses the `usual` one. */
-function kindOf(address: string, usual: TransportKind): TransportKind {
-  if (isName(address)) return usual
+/** Returns the transport kind for an address. A name such as `dns:host:7400` uses `defaultKind`. */
+function kindOf(address: string, defaultKind: TransportKind): TransportKind {
+  if (isDnsAddress(address)) return defaultKind
   return isMultiaddress(address) ? 'libp2p' : 'ws'
 }
 
 /** Opens a transport for each kind of address in use, in the order of `listen`. There is always one for `ws`. */
-async function carriers({ listen, join, advertise, ...more }: Meeting, options: OpenOptions): Promise<Transport[]> {
+async function openTransports(
+  { listen, join, advertise, ...more }: TransportSetup,
+  options: OpenOptions,
+): Promise<Transport[]> {
   const { transport, libp2p } = options
-  const usual = transport ?? 'ws'
-  const kinds = new Set([...listen, ...join].map((one) => kindOf(one, usual)))
-  if (transport !== undefined) kinds.add(usual)
+  const defaultKind = transport ?? 'ws'
+  const kinds = new Set([...listen, ...join].map((address) => kindOf(address, defaultKind)))
+  if (transport !== undefined) kinds.add(defaultKind)
   if (libp2p?.discover === true || libp2p?.relay === true) kinds.add('libp2p')
   // Members that only use ws cannot dial a node that listens over libp2p, so it must be able to dial them.
   kinds.add('ws')
   const opened: Transport[] = []
   for (const kind of kinds) {
-    const of = {
-      listen: listen.filter((one) => kindOf(one, usual) === kind),
-      advertise: advertise.filter((one) => kindOf(one, usual) === kind),
+    const addresses = {
+      listen: listen.filter((address) => kindOf(address, defaultKind) === kind),
+      advertise: advertise.filter((address) => kindOf(address, defaultKind) === kind),
     }
-    const carrier =
+    const base =
       kind === 'ws'
-        ? await overWs({ ...more, join, ...of }, options)
-        : await overLibp2p({ ...more, join, ...of }, options)
+        ? await openWs({ ...more, join, ...addresses }, options)
+        : await openLibp2p({ ...more, join, ...addresses }, options)
     const scheme = kind === 'ws' && options.tls !== undefined ? 'wss' : kind
-    opened.push(kind === usual ? withNames(carrier, scheme) : carrier)
+    opened.push(kind === defaultKind ? withDnsAddresses(base, scheme) : base)
   }
   return opened
 }
 
-async function overWs(
-  { listen, advertise, fleetKeys, identity }: Meeting,
+async function openWs(
+  { listen, advertise, fleetKeys, identity }: TransportSetup,
   { tls, tell }: OpenOptions,
 ): Promise<Transport> {
   const { openWsTransport } = await import('../../transport/ws.ts')
@@ -541,15 +574,15 @@ async function overWs(
   })
 }
 
-/** Loads libp2p on demand, because it has some hundred packages. */
-async function overLibp2p(
-  { listen, advertise, fleetKeys, identity, found }: Meeting,
+/** Loads libp2p on demand, because it comprises a few hundred packages. */
+async function openLibp2p(
+  { listen, advertise, fleetKeys, identity, found }: TransportSetup,
   { libp2p = {}, fleet = 'default', tell }: OpenOptions,
 ): Promise<Transport> {
   const { openLibp2pTransport } = await loadLibp2p().catch((error: unknown) => {
     if ((error as NodeJS.ErrnoException).code !== 'ERR_MODULE_NOT_FOUND') throw error
-    const what = `libp2p is not installed. Install the package skein-libp2p ${ownVersion()} beside skein`
-    throw new SkeinError('transport_missing', what, { transport: 'libp2p' }, error)
+    const message = `libp2p is not installed. Install the package skein-libp2p ${ownVersion()} beside skein`
+    throw new SkeinError('transport_missing', message, { transport: 'libp2p' }, error)
   })
   return openLibp2pTransport({
     listen,
@@ -577,7 +610,7 @@ export function fleetIdOf(name: string): string {
 function listOf(name: string, value: string | readonly string[] | undefined): readonly string[] {
   if (value === undefined) return []
   const list = typeof value === 'string' ? [value] : value
-  if (Array.isArray(list) && list.every((one) => typeof one === 'string' && one !== '')) return list as string[]
+  if (Array.isArray(list) && list.every((item) => typeof item === 'string' && item !== '')) return list as string[]
   throw invalid(`${name} is a text or a list of texts`)
 }
 

@@ -1,7 +1,7 @@
 /**
- * Restricts the addresses of outgoing requests. Otherwise anybody who can configure a URL could make the node call
- * services that only the node can reach, such as the cloud's metadata service or a local database. The check applies to
- * the resolved address of the connection, so a DNS name that changes its answer cannot bypass it.
+ * SSRF protection for outgoing requests. Without it, anyone who can configure a URL could make the node call services
+ * that only the node can reach, such as the cloud metadata service or a local database. The check applies to the
+ * connection's resolved address, so DNS rebinding cannot bypass it.
  */
 import { BlockList, isIP, type LookupFunction } from 'node:net'
 
@@ -66,10 +66,10 @@ export const publicLookup: LookupFunction = (name, options, done) => {
   // Not imported: the command line loads this file for its settings and needs no DNS.
   process.getBuiltinModule('node:dns').lookup(name, { ...options, all: true }, (error, addresses) => {
     if (error !== null) return done(error, '', 0)
-    const refused = addresses.find(({ address }) => !isPublic(address))
+    const blocked = addresses.find(({ address }) => !isPublic(address))
     const [first] = addresses
-    // If only some of the addresses are private, this may be an attack. All of them are refused.
-    if (refused !== undefined || first === undefined) return done(notAllowed(name, refused?.address ?? ''), '', 0)
+    // A mix of public and private addresses may be an attack, so all are rejected.
+    if (blocked !== undefined || first === undefined) return done(notAllowed(name, blocked?.address ?? ''), '', 0)
     if (options.all === true) return done(null, addresses)
     return done(null, first.address, first.family)
   })

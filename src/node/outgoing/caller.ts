@@ -1,21 +1,21 @@
-/** Calls one endpoint until it answers or the attempts run out, with growing random delays and a circuit breaker. */
+/** Calls one endpoint with retries, jittered exponential backoff and a circuit breaker. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { RejectedForGood, callEndpoint, type Endpoint } from './endpoint.ts'
+import { NonRetryableError, callEndpoint, type Endpoint } from './endpoint.ts'
 
-export interface CallBounds {
-  /** The time limit for each attempt. A guess that leaves time for a slow model or mail server. */
+export interface CallLimits {
+  /** The timeout for each attempt. Untuned; the default allows for a slow model or mail server. */
   readonly timeoutMs: number
   readonly attempts: number
   /** The delay before the second attempt. It doubles with each further one. */
   readonly backoffMs: number
   readonly backoffMostMs: number
-  /** After this many failures in a row, the breaker opens and new calls are refused for `breakMs`. */
+  /** After this many consecutive failures, the breaker opens and new calls are rejected for `breakMs`. */
   readonly breakAfter: number
   readonly breakMs: number
 }
 
-/** Guesses: one or two minutes of attempts in total, and half a minute for a failed endpoint to recover. */
-export const usualCallBounds: CallBounds = {
+/** Untuned: one or two minutes of attempts in total, and half a minute for a failed endpoint to recover. */
+export const defaultCallLimits: CallLimits = {
   timeoutMs: 30_000,
   attempts: 6,
   backoffMs: 1_000,
@@ -29,62 +29,66 @@ export class BreakerOpen extends Error {}
 
 export class EndpointCaller {
   readonly #endpoint: Endpoint
-  readonly #bounds: CallBounds
+  readonly #limits: CallLimits
   readonly #now: () => number
   /** A monotonic clock. Unlike the wall clock, it never goes back. */
-  readonly #steadyMs: () => number
+  readonly #monotonicMs: () => number
   #failures = 0
   #brokenUntilMs = -Infinity
 
   constructor(
     endpoint: Endpoint,
-    bounds: CallBounds,
+    callLimits: CallLimits,
     now: () => number,
-    steadyMs: () => number = () => performance.now(),
+    monotonicMs: () => number = () => performance.now(),
   ) {
     this.#endpoint = endpoint
-    this.#bounds = bounds
+    this.#limits = callLimits
     this.#now = now
-    this.#steadyMs = steadyMs
+    this.#monotonicMs = monotonicMs
   }
 
   get isBroken(): boolean {
-    return this.#steadyMs() < this.#brokenUntilMs
+    return this.#monotonicMs() < this.#brokenUntilMs
   }
 
   /**
-   * Returns the endpoint's answer, or throws the error of the last attempt. Throws `Broken` at once if the endpoint has
-   * failed too often and is left alone for a while. If that happens during a call, the call waits and then continues
-   * with its next attempt: otherwise a permanent failure would never be recognized. `mayGoOn` is checked before each
-   * retry.
+   * Returns the endpoint's response, or throws the last attempt's error. Throws `BreakerOpen` immediately if the
+   * circuit breaker is open. If the breaker opens during a call, the call waits for it and then makes its next attempt;
+   * otherwise a permanent failure would never be recognized. `shouldRetry` is checked before each retry.
    */
-  async call(key: string, body: unknown, signal: AbortSignal, mayGoOn: () => boolean = () => true): Promise<unknown> {
-    const { timeoutMs, attempts, backoffMs, backoffMostMs } = this.#bounds
+  async call(
+    key: string,
+    body: unknown,
+    signal: AbortSignal,
+    shouldRetry: () => boolean = () => true,
+  ): Promise<unknown> {
+    const { timeoutMs, attempts, backoffMs, backoffMostMs } = this.#limits
     if (this.isBroken) throw new BreakerOpen('it failed again and again, and is left alone for a while')
     for (let attempt = 1; ; attempt++) {
       try {
-        const answer = await callEndpoint(this.#endpoint, { key, body, timeoutMs, signal, now: this.#now })
+        const response = await callEndpoint(this.#endpoint, { key, body, timeoutMs, signal, now: this.#now })
         this.#failures = 0
-        return answer
+        return response
       } catch (error) {
         signal.throwIfAborted()
         this.#failed()
-        if (error instanceof RejectedForGood || attempt >= attempts || !mayGoOn()) throw error
+        if (error instanceof NonRetryableError || attempt >= attempts || !shouldRetry()) throw error
       }
-      // Random delays, so that callers that failed together do not retry together.
-      const most = Math.min(backoffMs * 2 ** (attempt - 1), backoffMostMs)
-      const pauseMs = Math.max(this.#brokenUntilMs - this.#steadyMs(), 0)
-      await sleep(pauseMs + most / 2 + (Math.random() * most) / 2, undefined, { signal })
+      // Jitter keeps callers that failed together from retrying together.
+      const maxDelayMs = Math.min(backoffMs * 2 ** (attempt - 1), backoffMostMs)
+      const pauseMs = Math.max(this.#brokenUntilMs - this.#monotonicMs(), 0)
+      await sleep(pauseMs + maxDelayMs / 2 + (Math.random() * maxDelayMs) / 2, undefined, { signal })
     }
   }
 
   /**
-   * After too many failures the endpoint is left alone for a while. The next call is then tried, and if it fails too,
-   * the next pause begins.
+   * Counts a failure, and opens the breaker after too many. Once it has expired, the next call is a trial, and a
+   * failure opens it again.
    */
   #failed(): void {
-    const { breakAfter, breakMs } = this.#bounds
+    const { breakAfter, breakMs } = this.#limits
     this.#failures++
-    if (this.#failures >= breakAfter) this.#brokenUntilMs = this.#steadyMs() + breakMs
+    if (this.#failures >= breakAfter) this.#brokenUntilMs = this.#monotonicMs() + breakMs
   }
 }

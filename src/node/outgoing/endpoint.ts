@@ -1,14 +1,13 @@
 /**
- * Calls something outside the node: a function of the program, a webhook or a command. Each receives one JSON document
- * and answers with one, within limits of time and size. If it hangs, crashes or sends too much, the call fails with an
- * error.
+ * Calls an endpoint outside the node: an application function, a webhook or a command. Each receives one JSON document
+ * and responds with one, within time and size limits. If it hangs, crashes or sends too much, the call fails.
  */
 import { spawn, type ChildProcess } from 'node:child_process'
 import { createHmac } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
 import { limits } from '../../base/limits.ts'
 import { jsonOf } from '../../base/json.ts'
-import { jsonIn } from '../../base/value.ts'
+import { tryParseJson } from '../../base/value.ts'
 import { unlessAborted } from '../../base/waiting/timers.ts'
 import { isPrivateUrl, notAllowed, publicLookup } from './address.ts'
 
@@ -22,16 +21,16 @@ export type Endpoint =
       /** Allows URLs on this host and in private networks. */
       readonly allowPrivate?: boolean
       readonly headers?: Readonly<Record<string, string>>
-      /** The longest answer. The default is `limits.answerBytes`. */
+      /** The maximum response size. The default is `limits.answerBytes`. */
       readonly answerBytes?: number
     }
-  /** Reads the document from standard input and writes its answer to standard output. No shell is involved. */
+  /** Reads the document from standard input and writes its response to standard output. No shell is involved. */
   | { readonly kind: 'command'; readonly command: readonly string[] }
 
-/** The receiver rejected the request for good, so a retry would not help. */
-export class RejectedForGood extends Error {}
+/** The receiver rejected the request permanently, so a retry would not help. */
+export class NonRetryableError extends Error {}
 
-interface Asking {
+interface EndpointRequest {
   /** The idempotency key. All attempts at a call have the same key, so that the receiver can detect duplicates. */
   readonly key: string
   readonly body: unknown
@@ -40,15 +39,15 @@ interface Asking {
   readonly now: () => number
 }
 
-export async function callEndpoint(endpoint: Endpoint, asking: Asking): Promise<unknown> {
-  const within = AbortSignal.any([asking.signal, AbortSignal.timeout(asking.timeoutMs)])
+export async function callEndpoint(endpoint: Endpoint, request: EndpointRequest): Promise<unknown> {
+  const signal = AbortSignal.any([request.signal, AbortSignal.timeout(request.timeoutMs)])
   switch (endpoint.kind) {
     case 'function':
-      return await unlessAborted(endpoint.call(asking.body as never, within), within)
+      return await unlessAborted(endpoint.call(request.body as never, signal), signal)
     case 'webhook':
-      return await post(endpoint, asking, within)
+      return await post(endpoint, request, signal)
     case 'command':
-      return await run(endpoint.command, asking, within)
+      return await run(endpoint.command, request, signal)
   }
 }
 
@@ -69,11 +68,11 @@ async function post(
     headers,
     answerBytes = limits.answerBytes,
   }: Endpoint & { readonly kind: 'webhook' },
-  { key, body, now }: Asking,
+  { key, body, now }: EndpointRequest,
   signal: AbortSignal,
 ): Promise<unknown> {
   const target = new URL(url)
-  if (!allowPrivate && isPrivateUrl(url)) throw new RejectedForGood(notAllowed(target.hostname, '').message)
+  if (!allowPrivate && isPrivateUrl(url)) throw new NonRetryableError(notAllowed(target.hostname, '').message)
   const text = JSON.stringify(jsonOf(body))
   // Not imported: an import of node:http also evaluates a WebSocket client, which would slow down every start.
   const { request: send } = process.getBuiltinModule(target.protocol === 'https:' ? 'node:https' : 'node:http')
@@ -99,19 +98,19 @@ async function post(
   )
   sent.on('error', reject)
   sent.end(text)
-  const answer = await promise
-  const { statusCode = 0 } = answer
+  const response = await promise
+  const { statusCode = 0 } = response
   // Redirects are not followed: they could lead anywhere.
   if (statusCode >= 300) {
-    answer.resume()
+    response.resume()
     const mayRetry = statusCode >= 500 || [408, 425, 429].includes(statusCode)
-    const said = `${target.host} answered ${statusCode}`
-    throw mayRetry ? new Error(said) : new RejectedForGood(said)
+    const message = `${target.host} answered ${statusCode}`
+    throw mayRetry ? new Error(message) : new NonRetryableError(message)
   }
-  return parsed(await textOf(answer, answerBytes, () => sent.destroy()))
+  return parseResponse(await readText(response, answerBytes, () => sent.destroy()))
 }
 
-async function run(command: readonly string[], { key, body }: Asking, signal: AbortSignal): Promise<unknown> {
+async function run(command: readonly string[], { key, body }: EndpointRequest, signal: AbortSignal): Promise<unknown> {
   signal.throwIfAborted()
   const [file = '', ...args] = command
   const child = spawn(file, args, {
@@ -125,25 +124,25 @@ async function run(command: readonly string[], { key, body }: Asking, signal: Ab
   child.on('close', resolve)
   ended.catch(() => undefined)
   // A process that has left the group may still hold the output open. Do not wait for it.
-  const end = (): void => {
-    endGroup(child)
+  const kill = (): void => {
+    killGroup(child)
     child.stdout.destroy(reasonOf(signal))
   }
-  signal.addEventListener('abort', end, { once: true })
+  signal.addEventListener('abort', kill, { once: true })
   try {
     // A command may ignore its input.
     child.stdin.on('error', () => undefined)
     child.stdin.end(JSON.stringify(jsonOf(body)))
-    const text = await textOf(child.stdout, limits.answerBytes, () => endGroup(child))
+    const text = await readText(child.stdout, limits.answerBytes, () => killGroup(child))
     const status = await ended
     if (status !== 0) throw new Error(`${file} ended with ${status ?? 'a signal'}`)
-    return parsed(text)
+    return parseResponse(text)
   } finally {
-    signal.removeEventListener('abort', end)
+    signal.removeEventListener('abort', kill)
   }
 }
 
-function endGroup(child: ChildProcess): void {
+function killGroup(child: ChildProcess): void {
   if (child.pid === undefined) return
   try {
     process.kill(-child.pid, 'SIGKILL')
@@ -153,22 +152,22 @@ function endGroup(child: ChildProcess): void {
   }
 }
 
-async function textOf(stream: AsyncIterable<Buffer>, mostBytes: number, end: () => void): Promise<string> {
+async function readText(stream: AsyncIterable<Buffer>, maxBytes: number, abort: () => void): Promise<string> {
   const pieces: Buffer[] = []
   let size = 0
   for await (const piece of stream) {
     size += piece.length
-    if (size > mostBytes) {
-      end()
-      throw new RejectedForGood(`the answer is longer than ${mostBytes} bytes`)
+    if (size > maxBytes) {
+      abort()
+      throw new NonRetryableError(`the answer is longer than ${maxBytes} bytes`)
     }
     pieces.push(piece)
   }
   return Buffer.concat(pieces).toString()
 }
 
-/** Many receivers answer with plain text such as `ok`, or with nothing. */
-function parsed(text: string): unknown {
-  const value = jsonIn(text)
+/** Parses a response leniently, since many receivers return plain text such as `ok`, or nothing. */
+function parseResponse(text: string): unknown {
+  const value = tryParseJson(text)
   return value === undefined && text.trim() !== '' ? text.slice(0, 1024) : value
 }

@@ -4,16 +4,16 @@ import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { parseSecretText, secretBytes, secretText } from './secret-text.ts'
 
-/** "Skein fleet key, form 1". */
-const start = 'skf1_'
+/** Stands for "Skein fleet key, format 1". */
+const prefix = 'skf1_'
 
 export function newFleetKey(): string {
-  return secretText(start, randomBytes(secretBytes))
+  return secretText(prefix, randomBytes(secretBytes))
 }
 
 /** Throws `fleet_key_invalid`. The error never contains the key. */
 export function parseFleetKey(text: string): Uint8Array {
-  const key = parseSecretText(start, text)
+  const key = parseSecretText(prefix, text)
   if (typeof key === 'string') throw new SkeinError('fleet_key_invalid', `this is no fleet key: ${key}`)
   return key
 }
@@ -29,7 +29,7 @@ export function parseFleetKeys(texts: readonly string[]): readonly Uint8Array[] 
   return texts.map(parseFleetKey)
 }
 
-/** A short name for a key, for logs and people. It does not reveal the key. */
+/** Returns a short fingerprint of a key, for logs and display. It does not reveal the key. */
 export function fleetKeyName(key: Uint8Array): string {
   return createHash('sha256').update('skein fleet key name').update(key).digest('hex').slice(0, 8)
 }

@@ -18,14 +18,14 @@ interface NodeIdentity extends Identity {
 }
 
 const fileName = 'identity.key'
-/** "Skein identity, form 1". */
-const start = 'ski1_'
+/** Stands for "Skein identity, format 1". */
+const prefix = 'ski1_'
 /** The DER header before the 32 bytes of an ed25519 private key (RFC 8410). */
-const derBefore = fromHex('302e020100300506032b657004220420')
+const derHeader = fromHex('302e020100300506032b657004220420')
 
 /** Derives the identity from the 32 bytes of its private key. */
 export function identityOf(secret: Uint8Array): NodeIdentity {
-  const key = createPrivateKey({ key: Buffer.concat([derBefore, secret]), format: 'der', type: 'pkcs8' })
+  const key = createPrivateKey({ key: Buffer.concat([derHeader, secret]), format: 'der', type: 'pkcs8' })
   const publicKey = new Uint8Array(createPublicKey(key).export({ format: 'der', type: 'spki' }).subarray(-32))
   return { publicKey, node: nodeIdOf(publicKey), sign: (bytes) => sign(null, bytes, key) }
 }
@@ -35,14 +35,14 @@ export function ephemeralIdentity(): NodeIdentity {
 }
 
 /**
- * Opens the identity in a data directory. This process must hold the directory's lock, and the store must exist
- * already. `known` is the node to which the store belongs. If it is given, the key file must exist and match: a new key
- * would make this a different node. Otherwise a missing file is created.
+ * Opens the identity in a data directory. This process must hold the directory's lock, and the store must already
+ * exist. `owner` is the node to which the store belongs. If it is set, the key file must exist and match, since a new
+ * key would make this a different node. Otherwise a missing file is created.
  */
-export async function openIdentity(dir: string, known: string | undefined): Promise<NodeIdentity> {
+export async function openIdentity(dir: string, owner: string | undefined): Promise<NodeIdentity> {
   const path = join(dir, fileName)
-  const damaged = (what: string, cause?: unknown): SkeinError =>
-    new SkeinError('identity_damaged', `the identity key ${path} ${what}`, { file: path }, cause)
+  const corrupt = (problem: string, cause?: unknown): SkeinError =>
+    new SkeinError('identity_damaged', `the identity key ${path} ${problem}`, { file: path }, cause)
   const text = await readFile(path, 'utf8').catch((error: NodeJS.ErrnoException) => {
     if (error.code === 'ENOENT') return undefined
     throw new SkeinError(
@@ -53,18 +53,18 @@ export async function openIdentity(dir: string, known: string | undefined): Prom
     )
   })
   if (text === undefined) {
-    if (known !== undefined) throw damaged(`is gone, and the directory belongs to node ${known}`)
+    if (owner !== undefined) throw corrupt(`is gone, and the directory belongs to node ${owner}`)
     const secret = new Uint8Array(randomBytes(secretBytes))
     await create(dir, secret)
     return identityOf(secret)
   }
-  const secret = parseSecretText(start, text)
-  if (typeof secret === 'string') throw damaged(`is damaged: ${secret}`)
+  const secret = parseSecretText(prefix, text)
+  if (typeof secret === 'string') throw corrupt(`is damaged: ${secret}`)
   const identity = identityOf(secret)
-  if (known !== undefined && identity.node !== known) {
-    throw damaged(`is that of node ${identity.node}, and the directory belongs to node ${known}`)
+  if (owner !== undefined && identity.node !== owner) {
+    throw corrupt(`is that of node ${identity.node}, and the directory belongs to node ${owner}`)
   }
-  await keepToUser(path)
+  await restrictToOwner(path)
   return identity
 }
 
@@ -72,8 +72,8 @@ export async function openIdentity(dir: string, known: string | undefined): Prom
  * Stores a separately kept identity in a directory that was restored from a backup of node `owner` and has no identity
  * yet.
  */
-export async function keepIdentity(dir: string, text: string, owner: string | undefined): Promise<void> {
-  const secret = parseSecretText(start, text)
+export async function restoreIdentity(dir: string, text: string, owner: string | undefined): Promise<void> {
+  const secret = parseSecretText(prefix, text)
   if (typeof secret === 'string') throw new SkeinError('identity_damaged', `this is no identity key: ${secret}`)
   const { node } = identityOf(secret)
   if (node !== owner) {
@@ -87,13 +87,17 @@ export async function keepIdentity(dir: string, text: string, owner: string | un
 
 async function create(dir: string, secret: Uint8Array): Promise<void> {
   const path = join(dir, fileName)
-  // A crash may have left a half-written file. No other process can be writing it: this one has the directory.
+  // A crash may have left a partial file. No other process can be writing it, because this one holds the directory's
+  // lock.
   await rm(`${path}.new`, { force: true })
-  replaceSecretFile(path, `${secretText(start, secret)}\n`, dir)
+  replaceSecretFile(path, `${secretText(prefix, secret)}\n`, dir)
 }
 
-/** A copy made by hand is often readable by others. If this user may not change the mode, the file stays as it is. */
-async function keepToUser(path: string): Promise<void> {
+/**
+ * Restricts the file to its owner, since a manual copy is often readable by others. If this user may not change the
+ * mode, the file stays as it is.
+ */
+async function restrictToOwner(path: string): Promise<void> {
   if (process.platform === 'win32') return
   const { mode } = await stat(path)
   if ((mode & 0o077) === 0) return

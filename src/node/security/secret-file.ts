@@ -18,33 +18,33 @@ import { dirname } from 'node:path'
 import { SkeinError } from '../../base/errors.ts'
 
 /**
- * A temporary file older than this was left by a killed process and may be removed. A guess: writing one takes
+ * A temporary file older than this was left by a killed process and may be removed. Untuned: writing one takes
  * milliseconds.
  */
 const abandonedMs = 5_000
 
 /**
- * Replaces the content of the file at `path`. If root writes it, the file gets the owner of the path `whose`; otherwise
- * a node that runs as another user could not read it. If `whose` is the file itself, its group keeps read access. If
+ * Replaces the content of the file at `path`. If root writes it, the file gets the owner of `ownerPath`; otherwise a
+ * node running as another user could not read it. If `ownerPath` is the file itself, its group keeps read access. If
  * `text` is a function, it is called while no other process can write, so it can safely read the old content.
  */
-export function replaceSecretFile(path: string, text: string | (() => string), whose: string): void {
-  const fresh = `${path}.new`
+export function replaceSecretFile(path: string, text: string | (() => string), ownerPath: string): void {
+  const tempPath = `${path}.new`
   try {
-    const file = openAlone(fresh)
+    const file = openExclusive(tempPath)
     try {
       try {
-        const { uid, gid, mode } = statSync(whose)
+        const { uid, gid, mode } = statSync(ownerPath)
         if (process.getuid?.() === 0) fchownSync(file, uid, gid)
-        if (whose === path && fstatSync(file).gid === gid) fchmodSync(file, 0o600 | (mode & 0o040))
+        if (ownerPath === path && fstatSync(file).gid === gid) fchmodSync(file, 0o600 | (mode & 0o040))
         writeSync(file, typeof text === 'string' ? text : text())
         fsyncSync(file)
       } finally {
         closeSync(file)
       }
-      renameSync(fresh, path)
+      renameSync(tempPath, path)
     } catch (error) {
-      rmSync(fresh, { force: true })
+      rmSync(tempPath, { force: true })
       throw error
     }
     syncDirectory(dirname(path))
@@ -53,8 +53,8 @@ export function replaceSecretFile(path: string, text: string | (() => string), w
   }
 }
 
-/** Creates the file. Waits while another process has it. */
-function openAlone(path: string): number {
+/** Creates the file exclusively, waiting while another process has it. */
+function openExclusive(path: string): number {
   const bell = new Int32Array(new SharedArrayBuffer(4))
   for (;;) {
     try {
@@ -62,8 +62,8 @@ function openAlone(path: string): number {
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code !== 'EEXIST') throw error
     }
-    const madeMs = statSync(path, { throwIfNoEntry: false })?.mtimeMs
-    if (madeMs !== undefined && Math.abs(Date.now() - madeMs) > abandonedMs) rmSync(path, { force: true })
+    const modifiedMs = statSync(path, { throwIfNoEntry: false })?.mtimeMs
+    if (modifiedMs !== undefined && Math.abs(Date.now() - modifiedMs) > abandonedMs) rmSync(path, { force: true })
     else Atomics.wait(bell, 0, 0, 5)
   }
 }

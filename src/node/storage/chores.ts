@@ -1,9 +1,9 @@
-/** Background work of a node besides its protocols: removing the rows of deleted spaces, and reading the trees ahead. */
+/** A node's background maintenance: removing the rows of deleted spaces, and preloading the Merkle trees. */
 import { SkeinError } from '../../base/errors.ts'
 import { spaceRange, table, tableRange, tablesOfSpace } from '../../replica/row-keys.ts'
 import type { SkeinNode } from '../node.ts'
 
-export class Chores {
+export class Maintenance {
   readonly #node: SkeinNode
   #purging: Promise<void> = Promise.resolve()
   /** How many of the replica's `dead` spaces have no rows left. */
@@ -13,27 +13,29 @@ export class Chores {
     this.#node = node
   }
 
-  /** Continues to remove spaces that an earlier run did not finish, and begins to read the trees. */
+  /** Resumes the removal of spaces that an earlier run did not finish, and starts preloading the Merkle trees. */
   start(): void {
     if (this.#node.replica.dead.length > 0) void this.purge()
     void this.#readTrees()
     void this.#dropEvidence()
   }
 
-  /** Version 0.2 kept deltas that lost to a fork. Nothing read them, and a purge would not find them. */
+  /**
+   * Removes the deltas from losing forks that version 0.2 retained. Nothing read them, and a purge would not find them.
+   */
   async #dropEvidence(): Promise<void> {
     const { replica, store } = this.#node
     try {
       for await (const page of store.range(tableRange(table.evidence))) for (const [key] of page) replica.remove(key)
     } catch (error) {
-      // The store was closed or is damaged. The next start tries again.
+      // The store is closed or corrupt. The next start retries.
       if (!(error instanceof SkeinError)) throw error
     }
   }
 
   /**
-   * Reads the trees in the background after opening. A node that was away is about to change most leaves, and would
-   * otherwise read each by itself.
+   * Preloads the Merkle trees in the background after opening. A node that has been down is about to update most
+   * leaves, and would otherwise read each individually.
    */
   async #readTrees(): Promise<void> {
     const { replica, store } = this.#node
@@ -46,7 +48,7 @@ export class Chores {
         tree.knowRows()
       }
     } catch (error) {
-      // The store was closed or is damaged. Leaves are then read on demand, and the reader gets the error.
+      // The store is closed or corrupt. Leaves are then read on demand, and the reader gets the error.
       if (!(error instanceof SkeinError)) throw error
     }
   }
@@ -67,9 +69,9 @@ export class Chores {
           const dead = replica.dead.slice(this.#purged)
           // Pending writes of these spaces must reach the store first.
           await this.#node.flush()
-          for (const { first, last } of neighbours(dead)) {
-            for (const each of tablesOfSpace) {
-              const range = { gte: spaceRange(each, first).gte, lt: spaceRange(each, last).lt }
+          for (const { first, last } of toRanges(dead)) {
+            for (const tableId of tablesOfSpace) {
+              const range = { gte: spaceRange(tableId, first).gte, lt: spaceRange(tableId, last).lt }
               for await (const page of store.range(range)) {
                 for (const [key] of page) replica.remove(key)
                 await this.#node.flush()
@@ -87,8 +89,8 @@ export class Chores {
   }
 }
 
-/** Joins consecutive numbers into ranges, because a store takes longest to find that a range is empty. */
-function neighbours(numbers: readonly number[]): readonly { readonly first: number; readonly last: number }[] {
+/** Merges consecutive numbers into ranges, because finding that a range is empty is a store's slowest case. */
+function toRanges(numbers: readonly number[]): readonly { readonly first: number; readonly last: number }[] {
   const runs: { readonly first: number; last: number }[] = []
   for (const number of numbers.toSorted((a, b) => a - b)) {
     const run = runs.at(-1)

@@ -1,14 +1,14 @@
 /**
- * Group commit: everything that waits is written to the store in one batch, while the next batch gathers. This class
- * owns the single write in progress, the callers that wait for it, and the retries when the disk is full.
+ * Group commit: all pending writes go to the store in one batch while the next batch accumulates. This class owns the
+ * single write in flight, the callers that wait for it, and the retries when the disk is full.
  */
 import { SkeinError } from '../../base/errors.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
-import { reaches, type Batch, type Store } from '../../store/store.ts'
+import { satisfiesDurability, type Batch, type Store } from '../../store/store.ts'
 import type { Durability } from '../../base/rows.ts'
 
-/** A batch that the store took. */
+/** A batch that the store has accepted. */
 export interface Commit {
   /** Its number in the replica. A sync without new rows has the number of the last batch. */
   readonly batch: number
@@ -26,42 +26,40 @@ export interface CommitsHost {
   /** Everything in the store was synced. */
   synced(): void
   committed(commit: Commit): void
-  /** The store began to refuse writes, for this reason, or accepts them again. */
-  refusing(why: SkeinError | undefined): void
-  /** Something may leave this node only once it is on disk: the next batch should be synced. */
+  /** The store started rejecting writes with this error or, if it is undefined, accepts them again. */
+  refusing(error: SkeinError | undefined): void
+  /** Whether the next batch should be synced, because something can be sent only once it is on disk. */
   readonly awaitsDisk: boolean
   /** This node has links to peers, which wait for its writes. */
   readonly linked: boolean
   /** An exchange with peers continues only once a batch is stored. */
   readonly awaitsStore: boolean
-  /** Must batches written at `os` be synced later? Not on a node without peers. */
+  /** Whether batches written at `os` must be synced later. False on a node without peers. */
   readonly syncs: boolean
 }
 
 /** Delay between attempts to write a batch to a full disk. It doubles up to the maximum. */
 const retryFirstMs = 100
-const retryMostMs = 5_000
-/** From this many writers waiting for one batch, notify them in two halves. A guess. */
-const worthHalving = 16
-/** From this many writers notified at once, prepare their next batch while the store writes another. A guess. */
-const worthTaking = 8
+const retryMaxMs = 5_000
+/** With this many writers waiting for one batch, they are notified in two halves. Untuned. */
+const minWaitersToSplit = 16
+/** With this many writers notified at once, their next batch is prepared while the store writes another. Untuned. */
+const minWaitersToPipeline = 8
 /**
- * How long a batch gathers while no caller waits for it, which leaves the processor to other work. A guess: short
- * beside a network hop.
+ * How long a batch accumulates while no caller waits for it, which frees the CPU for other work. Untuned: short
+ * compared with a network hop.
  */
 const idleMs = 5
 /**
- * The same for a batch that holds only deltas received one by one from peers, which have them too. A guess. At 50
- * writes a second, a node that only receives uses a quarter less processor time than if it stored each delta by itself.
+ * The same delay for a batch that holds only deltas pushed by peers, which also have them. Untuned. At 50 writes per
+ * second, a node that only receives uses a quarter less CPU than if it stored each delta separately.
  */
 const receivedMs = 100
-/**
- * A batch of this many bytes is written without further delay. A guess: writing it takes about as long as the delay.
- */
+/** A batch of this size is written without further delay. Untuned: writing it takes about as long as the delay. */
 const idleBytes = 262_144
 /**
- * How long a batch written at `os` waits for a sync on a node with peers, which rely on its disk. A guess: some rounds
- * of gossip.
+ * How long a batch written at `os` waits for a sync on a node with peers, which rely on its disk. Untuned: a few gossip
+ * rounds.
  */
 const syncEveryMs = 1_000
 
@@ -71,14 +69,14 @@ export function nextTurn(): Promise<void> {
   return new Promise((resolve) => setImmediate(resolve))
 }
 
-/** A batch that was taken from the replica and not yet given to the store. */
-interface Taken {
+/** A batch that has been taken from the replica but not yet passed to the store. */
+interface PreparedBatch {
   readonly number: number
   readonly durability: Durability
   readonly batch: Batch
 }
 
-interface UnderWay extends Taken {
+interface InFlightBatch extends PreparedBatch {
   /** True once the store has the batch; false if the node was closed before the store accepted it. */
   readonly written: Promise<boolean>
 }
@@ -115,24 +113,24 @@ export class Commits {
   readonly #replica: Replica
   readonly #store: Store
   #state: 'open' | 'closing' | 'closed' = 'open'
-  /** Why the store refuses the batch in progress. The disk may be full for a while only. */
-  #trouble: SkeinError | undefined
-  /** Called at the first refusal. */
-  #refused: (() => void) | undefined
-  /** Why nothing is written any more. This is final. */
-  #end: SkeinError | undefined
+  /** Why the store is rejecting the batch in flight. This may be temporary, as with a full disk. */
+  #transientError: SkeinError | undefined
+  /** Called on the first rejection. */
+  #onRejected: (() => void) | undefined
+  /** The error that has permanently stopped writing. */
+  #fatalError: SkeinError | undefined
   #committing: Promise<void> | undefined
-  /** The strongest durability asked for in the batch that gathers. */
-  #wanted: Durability = 'memory'
-  /** The number of writes in the gathering batch, and whether the last batch had at most one. */
+  /** The strongest durability requested for the accumulating batch. */
+  #requested: Durability = 'memory'
+  /** The number of writes in the accumulating batch, and whether the last batch had at most one. */
   #writes = 0
-  #alone = true
+  #isSingleWriter = true
   #stored = 0
   /** The last batch that was, or is being, written at `disk`. */
   #synced = 0
   /** The next batch, prepared while the store writes the current batch. */
-  #ready: Taken | undefined
-  /** The callers that wait for batches in progress and for the gathering one. */
+  #ready: PreparedBatch | undefined
+  /** The callers waiting for batches in flight and for the accumulating one. */
   #waiting: Waiters[] = []
   #retry: { timer: NodeJS.Timeout; wake: () => void } | undefined
   #syncTimer: NodeJS.Timeout | undefined
@@ -145,15 +143,15 @@ export class Commits {
     this.#store = host.store
   }
 
-  /** Why writes are refused, for now or for good. */
+  /** Why writes are rejected, temporarily or permanently. */
   get refusal(): SkeinError | undefined {
-    return this.#end ?? this.#trouble
+    return this.#fatalError ?? this.#transientError
   }
 
-  /** Ends all writing, because the state in memory or the disk can no longer be trusted. */
+  /** Stops all writing permanently, because the in-memory state or the disk can no longer be trusted. */
   refuse(error: SkeinError): void {
-    this.#end ??= error
-    this.#fail(this.#end)
+    this.#fatalError ??= error
+    this.#fail(this.#fatalError)
   }
 
   /** The last batch that the store has. */
@@ -161,24 +159,24 @@ export class Commits {
     return this.#stored
   }
 
-  /** Was something written that the store does not have yet? */
+  /** Whether there are writes that the store does not have yet. */
   get isWaiting(): boolean {
     return this.#stored < this.#last
   }
 
-  /** Bytes that the store lacks. Zero once the store has all bytes, even if the replica learns of that a moment later. */
+  /** Bytes not yet stored. Zero once the store has them all, even if the replica learns of that a moment later. */
   get waitingBytes(): number {
     return this.isWaiting ? this.#replica.waitingBytes : 0
   }
 
   /**
-   * Registers a write. Writes of the node itself may ask for more durability than the store offers and get its best;
-   * the durability that callers ask for was checked before.
+   * Registers a write. The node's internal writes may request more durability than the store offers, and get its best;
+   * a caller's requested durability has already been validated.
    */
-  want(asked: Durability): void {
-    const most = this.#store.supports.durability
-    const durability = reaches(most, asked) ? asked : most
-    if (rank[durability] > rank[this.#wanted]) this.#wanted = durability
+  want(requested: Durability): void {
+    const best = this.#store.supports.durability
+    const durability = satisfiesDurability(best, requested) ? requested : best
+    if (rank[durability] > rank[this.#requested]) this.#requested = durability
     this.#writes++
   }
 
@@ -200,7 +198,7 @@ export class Commits {
   whenStored(batch: number): Promise<void> {
     if (batch <= this.#stored) return Promise.resolve()
     if (this.#state === 'closed') return Promise.reject(new SkeinError('closed', 'the node is closed'))
-    if (this.#end !== undefined) return Promise.reject(this.#end)
+    if (this.#fatalError !== undefined) return Promise.reject(this.#fatalError)
     for (const waiters of this.#waiting) if (waiters.batch === batch) return waiters.join()
     const waiters = new Waiters(batch)
     this.#waiting.push(waiters)
@@ -208,7 +206,7 @@ export class Commits {
     return waiters.join()
   }
 
-  /** Resolves when everything written so far is as durable as it asked to be. */
+  /** Resolves when every write so far has reached its requested durability. */
   async flush(): Promise<void> {
     await this.whenStored(this.#last)
   }
@@ -223,18 +221,18 @@ export class Commits {
    * delay.
    */
   kick(): void {
-    // Outside a commit, a refusal is final.
+    // Outside a commit, a rejection is permanent.
     if (this.#state === 'closed' || this.#committing !== undefined || this.refusal !== undefined) return
     if (this.#replica.dirty) {
-      const patienceMs = this.#patienceMs
-      if (patienceMs === 0) this.#start()
-      else this.#startIn(patienceMs)
+      const delayMs = this.#delayMs
+      if (delayMs === 0) this.#start()
+      else this.#startIn(delayMs)
     } else if (this.#host.awaitsDisk && this.#synced < this.#stored && this.#store.supports.durability === 'disk')
       void this.sync()
   }
 
-  /** How long the batch may gather before it is written. */
-  get #patienceMs(): number {
+  /** How long the batch may accumulate before it is written. */
+  get #delayMs(): number {
     const { linked, awaitsDisk, awaitsStore } = this.#host
     const isUrgent = awaitsDisk || this.#state === 'closing' || this.#replica.waitingBytes > idleBytes
     // A node's own writes are sent to peers only once they are stored, so a batch that contains some starts at once.
@@ -257,20 +255,20 @@ export class Commits {
   #start(): void {
     clearTimeout(this.#idleTimer)
     this.#idleTimer = undefined
-    this.#committing ??= this.#gathered()
+    this.#committing ??= this.#accumulate()
       .then(() => this.#commit())
-      .catch(this.#broke)
+      .catch(this.#onError)
       .finally(() => {
         this.#committing = undefined
         if (this.refusal === undefined) this.kick()
       })
   }
 
-  readonly #broke = (error: unknown): void => {
-    const known = error instanceof SkeinError
-    this.refuse(known ? error : new SkeinError('store_failed', 'committing failed', {}, error))
+  readonly #onError = (error: unknown): void => {
+    const isSkeinError = error instanceof SkeinError
+    this.refuse(isSkeinError ? error : new SkeinError('store_failed', 'committing failed', {}, error))
     // A programming error stops the process. A store that was closed early does not.
-    if (!known) throw error
+    if (!isSkeinError) throw error
   }
 
   /** Syncs what the store already has. */
@@ -295,14 +293,14 @@ export class Commits {
   }
 
   /**
-   * Syncs what the store had when it was opened, since peers will rely on it. On a full disk the sync is retried like
-   * any batch, and this method returns: reads need no space.
+   * Syncs what the store had when it was opened, since peers will rely on it. On a full disk, the sync is retried like
+   * any batch and this method returns anyway, because reads need no space.
    */
   async begin(): Promise<void> {
-    const refused = new Promise<void>((resolve) => {
-      this.#refused = resolve
+    const rejected = new Promise<void>((resolve) => {
+      this.#onRejected = resolve
     })
-    await Promise.race([this.sync(), refused])
+    await Promise.race([this.sync(), rejected])
   }
 
   /** Waits for all writes so far, then rejects the callers that still wait. */
@@ -312,7 +310,7 @@ export class Commits {
     clearTimeout(this.#idleTimer)
     this.#retry?.wake()
     try {
-      // After a final refusal there is nothing left to try.
+      // After a permanent rejection, there is nothing left to try.
       if (this.refusal === undefined) this.kick()
       const last = this.#last
       // Writes that arrived during the last batch or sync need one more batch. Deltas that peers still send are not
@@ -326,50 +324,50 @@ export class Commits {
   }
 
   /**
-   * Waits one turn of the event loop, so that all writes of that turn share a batch. A single writer is not delayed:
-   * its writes without an `await` in between share a batch anyway.
+   * Waits one event loop tick, so that all writes of that tick share a batch. A single writer is not delayed, since its
+   * writes without an intervening `await` share a batch anyway.
    */
-  #gathered(): Promise<void> {
-    return this.#alone ? Promise.resolve() : nextTurn()
+  #accumulate(): Promise<void> {
+    return this.#isSingleWriter ? Promise.resolve() : nextTurn()
   }
 
   /**
-   * Writes one batch after another while there is work. The next batch is sent before the callers of the last one are
-   * notified, so that they write while the store does. If many callers waited for the same batch, half of them are
-   * notified first. From then on the halves alternate: one half's batch is prepared while the store writes the other's.
+   * Writes batches back to back while there is work. The next batch is submitted before the previous one's callers are
+   * notified, so that they write while the store does. If many callers waited for the same batch, half are notified
+   * first. From then on the halves alternate: one half's batch is prepared while the store writes the other's.
    */
   async #commit(): Promise<void> {
-    let underWay = this.#hasWork ? this.#begin() : undefined
-    while (underWay !== undefined) {
-      const { number, durability, written } = underWay
+    let inFlight = this.#hasWork ? this.#begin() : undefined
+    while (inFlight !== undefined) {
+      const { number, durability, written } = inFlight
       if (!(await written)) return
       const isDurable = durability === 'disk' || !this.#host.syncs || this.#store.supports.durability !== 'disk'
       const ready = this.#ready
       this.#ready = undefined
-      underWay = ready !== undefined && this.#end === undefined ? this.#send(ready) : undefined
+      inFlight = ready !== undefined && this.#fatalError === undefined ? this.#send(ready) : undefined
       this.#stored = number
-      if (this.#alone && underWay === undefined && !this.#host.linked) await this.#tellFirst()
+      if (this.#isSingleWriter && inFlight === undefined && !this.#host.linked) await this.#notifyEarly()
       this.#host.stored(number, isDurable)
       if (!isDurable) this.#syncSoon()
-      const told = this.#waiting.filter((waiters) => waiters.batch <= this.#stored)
+      const completed = this.#waiting.filter((waiters) => waiters.batch <= this.#stored)
       this.#waiting = this.#waiting.filter((waiters) => waiters.batch > this.#stored)
-      if (underWay === undefined && this.#goesOn) underWay = this.#begin()
-      if (underWay === undefined && told.some(({ count }) => count >= worthHalving)) {
-        for (const waiters of told) waiters.tellHalf()
+      if (inFlight === undefined && this.#isDue) inFlight = this.#begin()
+      if (inFlight === undefined && completed.some(({ count }) => count >= minWaitersToSplit)) {
+        for (const waiters of completed) waiters.tellHalf()
         await nextTurn()
-        if (this.#hasWork) underWay = this.#begin()
+        if (this.#hasWork) inFlight = this.#begin()
       }
-      for (const waiters of told) waiters.tell()
-      if (underWay !== undefined) {
-        const count = told.reduce((sum, waiters) => sum + waiters.count, 0)
-        if (count < worthTaking) continue
+      for (const waiters of completed) waiters.tell()
+      if (inFlight !== undefined) {
+        const count = completed.reduce((sum, waiters) => sum + waiters.count, 0)
+        if (count < minWaitersToPipeline) continue
         // The notified callers write before this runs.
-        process.nextTick(this.#makeReady, number, count)
+        process.nextTick(this.#prepareNext, number, count)
         continue
       }
-      if (told.length === 0) continue
-      await this.#gathered()
-      if (this.#hasWork) underWay = this.#begin()
+      if (completed.length === 0) continue
+      await this.#accumulate()
+      if (this.#hasWork) inFlight = this.#begin()
     }
   }
 
@@ -377,38 +375,41 @@ export class Commits {
    * Notifies a single writer before the node processes the stored batch, so that it waits for little more than the
    * disk.
    */
-  #tellFirst(): Promise<void> {
+  #notifyEarly(): Promise<void> {
     for (const waiters of this.#waiting) if (waiters.batch <= this.#stored) waiters.tell()
     return Promise.resolve()
   }
 
-  /** Something waits and may still be written. Writing may have ended for good during the last batch. */
+  /**
+   * Whether there are pending writes that can still be stored. Writing may have stopped permanently during the last
+   * batch.
+   */
   get #hasWork(): boolean {
-    return this.#replica.dirty && this.#end === undefined
+    return this.#replica.dirty && this.#fatalError === undefined
   }
 
-  /** Is there something to write that should not gather any longer? */
-  get #goesOn(): boolean {
-    return this.#hasWork && this.#patienceMs === 0
+  /** Whether there are pending writes that should not be delayed any longer. */
+  get #isDue(): boolean {
+    return this.#hasWork && this.#delayMs === 0
   }
 
   /**
    * Prepares the next batch while another is being written, once all notified callers have written again. A write that
    * comes later must wait for one more batch.
    */
-  readonly #makeReady = (stored: number, told: number): void => {
-    if (this.#stored !== stored || this.#writes < told || !this.#goesOn) return
+  readonly #prepareNext = (stored: number, notified: number): void => {
+    if (this.#stored !== stored || this.#writes < notified || !this.#isDue) return
     try {
       this.#prune()
       if (!this.#replica.mayTake) return
       this.#ready = this.#take()
       this.#ready.batch.seal()
     } catch (error) {
-      this.#broke(error)
+      this.#onError(error)
     }
   }
 
-  #begin(): UnderWay {
+  #begin(): InFlightBatch {
     this.#prune()
     return this.#send(this.#take())
   }
@@ -421,16 +422,16 @@ export class Commits {
     if (this.#replica.overfull) this.#replica.prune(this.#host.now())
   }
 
-  #send(taken: Taken): UnderWay {
-    return { ...taken, written: this.#write(taken) }
+  #send(prepared: PreparedBatch): InFlightBatch {
+    return { ...prepared, written: this.#write(prepared) }
   }
 
-  #take(): Taken {
+  #take(): PreparedBatch {
     const batch = this.#store.batch()
     const mayWait = !this.#host.awaitsDisk || this.#store.supports.durability !== 'disk'
-    const durability = mayWait ? this.#wanted : 'disk'
-    this.#wanted = 'memory'
-    this.#alone = this.#writes <= 1
+    const durability = mayWait ? this.#requested : 'disk'
+    this.#requested = 'memory'
+    this.#isSingleWriter = this.#writes <= 1
     this.#writes = 0
     const number = this.#replica.takeBatch(batch)
     if (durability === 'disk') this.#synced = number
@@ -438,22 +439,22 @@ export class Commits {
   }
 
   /** Resolves to true once the store has the batch, or to false if the node was closed before the store accepted it. */
-  async #write({ batch, durability, number }: Taken): Promise<boolean> {
+  async #write({ batch, durability, number }: PreparedBatch): Promise<boolean> {
     const fromMs = this.#host.now()
     const startedMs = performance.now()
-    for (let waitMs = retryFirstMs; ; waitMs = Math.min(2 * waitMs, retryMostMs)) {
+    for (let waitMs = retryFirstMs; ; waitMs = Math.min(2 * waitMs, retryMaxMs)) {
       try {
         await this.#store.write(batch, durability)
-        this.#turn(undefined)
+        this.#setTransientError(undefined)
         this.#host.committed({ batch: number, durability, fromMs, tookMs: performance.now() - startedMs })
         return true
       } catch (error) {
-        const trouble =
+        const failure =
           error instanceof SkeinError ? error : new SkeinError('store_failed', 'the store failed', {}, error)
-        this.#turn(trouble)
+        this.#setTransientError(failure)
         if (this.#state !== 'open') return false
-        if (!trouble.retryable) {
-          this.refuse(trouble)
+        if (!failure.retryable) {
+          this.refuse(failure)
           return false
         }
         await new Promise<void>((wake) => {
@@ -465,11 +466,11 @@ export class Commits {
     }
   }
 
-  #turn(trouble: SkeinError | undefined): void {
-    const isNews = this.#trouble?.code !== trouble?.code
-    this.#trouble = trouble
-    if (trouble !== undefined) this.#refused?.()
-    if (isNews) this.#host.refusing(trouble)
+  #setTransientError(failure: SkeinError | undefined): void {
+    const isChanged = this.#transientError?.code !== failure?.code
+    this.#transientError = failure
+    if (failure !== undefined) this.#onRejected?.()
+    if (isChanged) this.#host.refusing(failure)
   }
 
   #syncSoon(): void {

@@ -1,6 +1,6 @@
 /**
- * The files that a running node keeps in its data directory besides the store: the tokens of agents, its local socket,
- * a note that names the process that has the directory open, and the time of the last backup.
+ * The files that a running node keeps in its data directory besides the store: agents' tokens, its local socket, an
+ * owner file that identifies the process that has the directory open, and the time of the last backup.
  */
 import { readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { readdir, stat } from 'node:fs/promises'
@@ -10,8 +10,8 @@ import { join, resolve } from 'node:path'
 import { SkeinError } from '../../base/errors.ts'
 import { oneLine } from '../../base/readable.ts'
 
-/** For so long a node that was started as it was needed stays after its last client, and why. */
-export interface Stay {
+/** How long a node that was started on demand keeps running after its last client, and why. */
+export interface IdleTimeout {
   readonly ms: number
   readonly why?: string
 }
@@ -20,26 +20,30 @@ export interface Owner {
   readonly pid: number
   readonly http?: string
   readonly since: string
-  /** It reads its store, and may serve others after that. */
+  /** Whether the node is still loading its store. It may serve clients afterwards. */
   readonly isOpening?: boolean
-  /** The version of the program that has started the node because it needed one. Undefined if a person or a program runs it. */
+  /**
+   * The version of the application that started the node on demand. Undefined if a user or an application runs it
+   * explicitly.
+   */
   readonly startedBy?: string
-  /** The name of that program, such as `skein set`. */
+  /** The name of that application, such as `skein set`. */
   readonly starter?: string
-  readonly stays?: Stay
-  /** A short hash of each option that the node was started with. Some are secret. */
+  readonly stays?: IdleTimeout
+  /** A short hash of each option that the node was started with. Hashed because some are secret. */
   readonly options?: Readonly<Record<string, string>>
 }
 
-/** The directory of commands that name none. So all commands find the same node, wherever they are started. */
-export function usualDir(): string {
+/** Returns the default data directory, so that commands find the same node wherever they are started. */
+export function defaultDataDir(): string {
   const home = process.env['HOME'] === '' ? undefined : homeOfUser()
   if (home !== undefined) return join(home, '.skein')
-  const what = 'this user has no home directory for the data of the node: set HOME, or name a directory with SKEIN_DIR'
-  throw new SkeinError('store_permission', what)
+  const message =
+    'this user has no home directory for the data of the node: set HOME, or name a directory with SKEIN_DIR'
+  throw new SkeinError('store_permission', message)
 }
 
-/** Undefined in a container whose user is in no list of users. */
+/** Returns the home directory, or undefined in a container whose user has no passwd entry. */
 function homeOfUser(): string | undefined {
   try {
     return homedir()
@@ -60,11 +64,14 @@ export function operatorTokenPath(dir: string): string {
 /** The longest socket path that every system accepts. Linux takes 107 bytes, macOS 103. */
 const socketPathBytes = 103
 
-/** Undefined if the path is too long for a socket. Windows has named pipes, to which other users cannot write. They are in no directory. */
+/**
+ * Returns the path of the local socket, or undefined if it would be too long. On Windows it is a named pipe, which is
+ * in no directory and to which other users cannot write.
+ */
 export function socketPath(dir: string): string | undefined {
   const path = join(resolve(dir), 'node.sock')
   if (process.platform === 'win32') {
-    // Commands of other systems need not load it.
+    // Loaded lazily, since other platforms do not need it.
     const { hash } = process.getBuiltinModule('node:crypto')
     return `\\\\.\\pipe\\skein-${hash('sha256', path.toLowerCase()).slice(0, 32)}`
   }
@@ -81,21 +88,21 @@ export async function directoryBytes(dir: string): Promise<number> {
   let sizeBytes = 0
   for (const entry of entries) {
     if (!entry.isFile()) continue
-    const found = await stat(join(entry.parentPath, entry.name)).catch(() => undefined)
-    sizeBytes += found?.size ?? 0
+    const stats = await stat(join(entry.parentPath, entry.name)).catch(() => undefined)
+    sizeBytes += stats?.size ?? 0
   }
   return sizeBytes
 }
 
-/** Writes a note for people. The lock of the store is what keeps other processes out. */
+/** Writes the owner file, which is only informational. The store's lock is what excludes other processes. */
 export function noteOwner(dir: string, owner: Owner): void {
   const path = ownerPath(dir)
   try {
-    // Others read it at any moment, and must not find half of it.
+    // Write atomically, since other processes may read it at any time.
     writeFileSync(`${path}.new`, `${JSON.stringify(owner)}\n`, { mode: 0o600 })
     renameSync(`${path}.new`, path)
   } catch {
-    // Without the note, other processes learn that the directory is locked, but not by which process.
+    // Without the file, other processes learn that the directory is locked, but not by which process.
   }
 }
 
@@ -125,8 +132,8 @@ export function ownerOf(dir: string): Owner | undefined {
   }
 }
 
-/** The owner, unless its process was killed and left the note behind. */
-export function livingOwner(dir: string): Owner | undefined {
+/** Returns the owner, unless its process was killed and left the owner file behind. */
+export function liveOwner(dir: string): Owner | undefined {
   const owner = ownerOf(dir)
   try {
     if (owner !== undefined) process.kill(owner.pid, 0)
@@ -155,31 +162,34 @@ export function lastBackupMs(dir: string): number {
   }
 }
 
-/** Does a node answer? A socket that a killed process left behind refuses connections. */
-export function answers(place: NetConnectOpts): Promise<boolean> {
+/** Reports whether a node accepts connections. A socket left behind by a killed process refuses them. */
+export function isListening(address: NetConnectOpts): Promise<boolean> {
   return new Promise((resolve) => {
-    const socket = connect(place)
-    const end = (isThere: boolean) => (): void => {
+    const socket = connect(address)
+    const end = (isConnected: boolean) => (): void => {
       socket.destroy()
-      resolve(isThere)
+      resolve(isConnected)
     }
     socket.once('connect', end(true))
     socket.once('error', end(false))
   })
 }
 
-/** The log of a node that was started because it was needed. */
+/** Returns the path of the log of a node that was started on demand. */
 export function logPath(dir: string): string {
   return join(dir, 'node.log')
 }
 
-/** Exists while a process starts the node. If that fails, it has the reason. */
+/** Returns the path of a file that exists while a process is starting the node, and holds the reason if that fails. */
 export function startingPath(dir: string): string {
   return join(dir, 'starting')
 }
 
-/** Empty while a process starts the node, then the reason if that has failed. Undefined if there is no such file, which may go at any moment. */
-export function startIn(dir: string): string | undefined {
+/**
+ * Reads that file: empty while the node is starting, then the reason if the start failed. Returns undefined if it does
+ * not exist; it may be removed at any time.
+ */
+export function readStartStatus(dir: string): string | undefined {
   try {
     return readFileSync(startingPath(dir), 'utf8').trim()
   } catch {
@@ -187,8 +197,11 @@ export function startIn(dir: string): string | undefined {
   }
 }
 
-/** Its existence asks such a node to end. Windows has no signal for that, and a process id may belong to another program after a crash. */
-export function endingPath(dir: string): string {
+/**
+ * Returns the path of a file whose existence asks an on-demand node to stop. Windows has no signal for that, and after
+ * a crash a process id may belong to another process.
+ */
+export function stopRequestPath(dir: string): string {
   return join(dir, 'end')
 }
 

@@ -1,9 +1,9 @@
-/** A store that shows the rows of a snapshot, and takes no others. */
+/** Returns a read-only store over the rows of a snapshot. */
 import { SkeinError } from '../../base/errors.ts'
 import type { Store, StoreSnapshot } from '../../store/store.ts'
 
 export function frozenStore(rows: StoreSnapshot): Store {
-  const refuse = (): never => {
+  const rejectWrite = (): never => {
     throw new SkeinError('invalid_argument', 'a snapshot cannot be written to')
   }
   let isOpen = true
@@ -25,10 +25,10 @@ export function frozenStore(rows: StoreSnapshot): Store {
       range: (range) => rows.range(range),
       [Symbol.dispose]: () => undefined,
     }),
-    batch: refuse,
-    write: refuse,
-    scrub: refuse,
-    compact: refuse,
+    batch: rejectWrite,
+    write: rejectWrite,
+    scrub: rejectWrite,
+    compact: rejectWrite,
     close,
     [Symbol.asyncDispose]: close,
   }

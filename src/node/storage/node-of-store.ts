@@ -10,7 +10,7 @@ export function nodeOfStore(store: Store): string | undefined {
   return stored === undefined ? undefined : binaryString(stored)
 }
 
-export function keepNodeInStore(store: Store, node: string): Promise<void> {
+export function storeNodeId(store: Store, node: string): Promise<void> {
   const batch = store.batch()
   batch.put(nodeKey, fromBinaryString(node))
   return store.write(batch, 'disk')

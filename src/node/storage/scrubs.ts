@@ -1,6 +1,6 @@
 /**
- * Reads the files of the store again from time to time, to find damage before the data is needed. It runs soon after an
- * opening that left tables unread: LevelDB does not verify their checksums, and a damaged key simply seems to be
+ * Periodically rereads the store's files to detect corruption before the data is needed. It runs soon after an open
+ * that left tables unread, because LevelDB does not verify their checksums, and a corrupt key merely appears to be
  * missing.
  */
 import { SkeinError } from '../../base/errors.ts'
@@ -9,63 +9,64 @@ import type { ScrubOptions, ScrubReport, Store } from '../../store/store.ts'
 export interface Scrubbed {
   /** Wall-clock milliseconds. */
   readonly atMs: number
-  /** The number of damaged places. */
+  /** The number of corrupt locations. */
   readonly damages: number
 }
 
-/** Delay after opening, when there is much else to do. A guess. */
-const firstMs = 60_000
-/** A guess: disks scrub themselves every week or two. */
-const everyMs = 7 * 24 * 3_600_000
+/** The delay after opening, when the node is busy with other work. Untuned. */
+const initialDelayMs = 60_000
+/** Untuned: disks typically scrub themselves every week or two. */
+const intervalMs = 7 * 24 * 3_600_000
 
 export class Scrubs {
   readonly #store: Store
   readonly #now: () => number
-  readonly #told: (report: ScrubReport) => void
+  readonly #onReport: (report: ScrubReport) => void
   readonly #stop = new AbortController()
   #timer: NodeJS.Timeout | undefined
-  #underWay: Promise<void> = Promise.resolve()
+  #running: Promise<void> = Promise.resolve()
   last: Scrubbed | undefined
 
-  constructor(store: Store, now: () => number, told: (report: ScrubReport) => void) {
+  constructor(store: Store, now: () => number, onReport: (report: ScrubReport) => void) {
     this.#store = store
     this.#now = now
-    this.#told = told
+    this.#onReport = onReport
   }
 
   start(): void {
-    if (this.#store.supports.persistent) this.#startIn(this.#store.opening.hasUnread === true ? firstMs : everyMs)
+    if (this.#store.supports.persistent)
+      this.#startIn(this.#store.opening.hasUnread === true ? initialDelayMs : intervalMs)
   }
 
   async stop(): Promise<void> {
     clearTimeout(this.#timer)
     this.#stop.abort()
-    await this.#underWay
+    await this.#running
   }
 
   async run(options: ScrubOptions): Promise<ScrubReport> {
     const report = await this.#store.scrub(options)
-    // An incomplete run that found no damage proves nothing about the files that it did not read.
+    // An incomplete run that found no corruption proves nothing about the files that it did not read.
     if (report.complete || report.damages.length > 0) this.last = { atMs: this.#now(), damages: report.damages.length }
-    this.#told(report)
+    this.#onReport(report)
     return report
   }
 
   #startIn(ms: number): void {
     this.#timer = setTimeout(() => {
-      this.#underWay = this.run({ signal: this.#stop.signal, isGentle: true }).then(
-        () => this.#again(),
+      this.#running = this.run({ signal: this.#stop.signal, isGentle: true }).then(
+        () => this.#scheduleNext(),
         (error: unknown) => {
           // The store was closed, or is being reopened after the disk was full.
           if (!(error instanceof SkeinError)) throw error
-          this.#again()
+          this.#scheduleNext()
         },
       )
     }, ms)
     this.#timer.unref()
   }
 
-  #again(): void {
-    if (!this.#stop.signal.aborted) this.#startIn(everyMs)
+  #scheduleNext(): void {
+    if (!this.#stop.signal.aborted) this.#startIn(intervalMs)
   }
 }

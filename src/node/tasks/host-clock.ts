@@ -1,5 +1,8 @@
 import { uptime } from 'node:os'
-import { steadyClock } from '../../base/waiting/steady-clock.ts'
+import { monotonicClock } from '../../base/waiting/steady-clock.ts'
 
-/** Milliseconds of a clock that ignores changes of the wall clock and continues while the host sleeps. */
-export const steadyMs: () => number = steadyClock(() => 1_000 * uptime())
+/**
+ * Returns monotonic milliseconds, from a clock that ignores wall-clock steps and keeps running while the host is
+ * suspended.
+ */
+export const steadyMs: () => number = monotonicClock(() => 1_000 * uptime())

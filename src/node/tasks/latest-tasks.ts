@@ -1,32 +1,36 @@
-/** The tasks that changed last, from the log of their space. So nobody reads a million finished tasks to find the last ones. */
+/**
+ * Finds the most recently changed tasks from the log of their space, which avoids scanning a million finished tasks.
+ */
 import { limits } from '../../base/limits.ts'
 import { decodeDelta } from '../../crdt/delta.ts'
 import type { Space } from '../../replica/space.ts'
 import { taskPrefix } from '../../tasks/task.ts'
-import { Past, mentioning } from '../watch/past.ts'
+import { LogMergeReader, keyPrefilter } from '../watch/past.ts'
 
-/** Each further part of the log is twice as long. A guess: it usually has the tasks of a screen. */
+/**
+ * The size of the first log window; each further one is twice as large. Untuned: usually enough for a screen of tasks.
+ */
 const firstDeltas = 256
 
-/** Their keys, the last one first, as far back as the log goes and a page may read. */
+/** Yields task keys, most recently changed first, as far back as the log and the page's scan limit allow. */
 export async function* latestTasks(space: Space, mayRead: () => Promise<void>): AsyncGenerator<string, void, void> {
-  const isWorthReading = mentioning(taskPrefix)
-  const known = new Set<string>()
+  const isWorthReading = keyPrefilter(taskPrefix)
+  const seenKeys = new Set<string>()
   let until = space.history.places
   const end = Math.max(0, until - limits.pageScanned)
   for (let deltas = firstDeltas; until > end; deltas *= 2) {
     const from = Math.max(end, until - deltas)
-    const past = new Past(space.logs.values(), from, until)
+    const past = new LogMergeReader(space.logs.values(), from, until)
     const keys: string[] = []
-    for (let passed = past.take(); passed !== undefined; passed = past.take()) {
+    for (let record = past.take(); record !== undefined; record = past.take()) {
       if (past.isSliceRead()) await mayRead()
-      if (!isWorthReading(passed.body)) continue
-      for (const { key } of decodeDelta(passed.origin, passed.seq, passed.body).writes)
+      if (!isWorthReading(record.body)) continue
+      for (const { key } of decodeDelta(record.origin, record.seq, record.body).writes)
         if (key.startsWith(taskPrefix)) keys.push(key)
     }
     for (const key of keys.toReversed()) {
-      if (known.has(key)) continue
-      known.add(key)
+      if (seenKeys.has(key)) continue
+      seenKeys.add(key)
       yield key
     }
     until = from

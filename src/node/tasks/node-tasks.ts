@@ -1,7 +1,7 @@
-/** The tasks of all spaces on a node. Those of a space are read when somebody first needs them. */
+/** The tasks of all spaces on a node. A space's tasks are loaded on first use. */
 import { SkeinError } from '../../base/errors.ts'
 import type { OriginId } from '../../crdt/dot.ts'
-import type { Applied } from '../../replica/replica.ts'
+import type { AppliedDelta } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import type { Row, RowRange } from '../../base/rows.ts'
 import type { Store } from '../../store/store.ts'
@@ -11,8 +11,8 @@ import { taskPrefix } from '../../tasks/task.ts'
 import { SpaceTasks } from './space-tasks.ts'
 import { UnfinishedTasks } from './unfinished-tasks.ts'
 
-/** Finished tasks are deleted after this time, and those with a receipt much later. */
-const usuallyKeptMs = 30 * 86_400_000
+/** The default retention of finished tasks. Those with a receipt are kept much longer. */
+const defaultRetentionMs = 30 * 86_400_000
 
 export class NodeTasks {
   /** The spaces whose tasks were used here. */
@@ -22,10 +22,10 @@ export class NodeTasks {
   readonly #store: Store
   readonly #unfinished = new Map<Space, UnfinishedTasks>()
   readonly keptMs: number
-  /** The origin at the start. The node may go on under an earlier one. */
+  /** The origin at startup. The node may later resume an earlier one. */
   readonly run: OriginId
 
-  constructor(node: SkeinNode, observer: Observer | undefined, store: Store, keptMs: number = usuallyKeptMs) {
+  constructor(node: SkeinNode, observer: Observer | undefined, store: Store, keptMs: number = defaultRetentionMs) {
     this.#store = store
     this.keptMs = keptMs
     this.#node = node
@@ -37,29 +37,29 @@ export class NodeTasks {
     const node = this.#node
     node.readable()
     if (space.deleted) throw new SkeinError('space_deleted', `space ${space.name} was deleted`)
-    const known = this.inUse.get(space)
-    if (known !== undefined) return known
-    const unfinished = this.#unfinishedIn(space, space.history.places)
+    const existing = this.inUse.get(space)
+    if (existing !== undefined) return existing
+    const unfinished = this.#unfinishedOf(space, space.history.places)
     const tasks = new SpaceTasks(node, space, this.#observer, unfinished, (range) => this.#stored(range))
     this.inUse.set(space, tasks)
     return tasks
   }
 
-  /** `changes`: the number of changes that the space had when the node started. */
-  #unfinishedIn(space: Space, changes: number): UnfinishedTasks {
-    let known = this.#unfinished.get(space)
-    if (known === undefined)
-      this.#unfinished.set(space, (known = new UnfinishedTasks(this.#node.replica, this.#store, space, changes)))
-    return known
+  /** `changes` is the number of changes that the space had when the node started. */
+  #unfinishedOf(space: Space, changes: number): UnfinishedTasks {
+    let unfinished = this.#unfinished.get(space)
+    if (unfinished === undefined)
+      this.#unfinished.set(space, (unfinished = new UnfinishedTasks(this.#node.replica, this.#store, space, changes)))
+    return unfinished
   }
 
-  /** Also the rows of changes that the store did not have a moment ago. */
+  /** Scans a range after a flush, so that it includes the most recent changes. */
   async *#stored(range: RowRange): AsyncGenerator<readonly Row[]> {
     await this.#node.flush()
     yield* this.#store.range(range)
   }
 
-  /** The number of exclusive tasks that could go on if the arbiter answered. */
+  /** The number of exclusive tasks that are blocked on the arbiter. */
   get waitingForArbiter(): number {
     return [...this.inUse.values()].reduce((sum, { exclusive }) => sum + exclusive.waiting, 0)
   }
@@ -70,9 +70,9 @@ export class NodeTasks {
     return space === undefined ? [] : this.of(space).dispatcher.index.counts().keys()
   }
 
-  /** `isOpen`: a node that closes still gets changes from others. */
-  applied({ space, delta, place }: Applied, isOpen: boolean): void {
-    const unfinished = this.#unfinishedIn(space, place - 1)
+  /** `isOpen` is false while the node is closing, when changes from peers still arrive. */
+  applied({ space, delta, place }: AppliedDelta, isOpen: boolean): void {
+    const unfinished = this.#unfinishedOf(space, place - 1)
     unfinished.changed()
     const changed = [...delta.clears, ...delta.writes].map(({ key }) => key)
     const keys = new Set(changed.filter((key) => key.startsWith(taskPrefix)))
@@ -84,9 +84,9 @@ export class NodeTasks {
 
   /** The space was deleted or merged with a snapshot. */
   ended(space: Space): void {
-    this.#unfinishedIn(space, Number.NaN).end()
+    this.#unfinishedOf(space, Number.NaN).end()
     this.#unfinished.delete(space)
-    if (!space.deleted) this.#unfinishedIn(space, Number.NaN)
+    if (!space.deleted) this.#unfinishedOf(space, Number.NaN)
     this.inUse.get(space)?.end()
     this.inUse.delete(space)
   }

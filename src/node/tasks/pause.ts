@@ -1,12 +1,15 @@
-/** Pauses stop everything that changes something outside. */
+/** Pause flags, which stop all external effects. */
 import type { SpaceHandle } from '../api/space-handle.ts'
-import { withoutSystem } from '../../tasks/task.ts'
+import { stripSystemPrefix } from '../../tasks/task.ts'
 import { refillTask } from '../refills.ts'
 
-/** The flag that stops effects of this name. `pause/refund` also stops tasks such as `refund:undo`. Budgets go on to refill. */
+/**
+ * Returns the key of the flag that pauses effects of this name, if any. `pause/refund` also pauses tasks such as
+ * `refund:undo`. Budget refills are never paused.
+ */
 export function pauseOf(space: SpaceHandle, name: string): string | undefined {
   if (name === refillTask) return undefined
-  const known = withoutSystem(name)
-  const keys = ['all', name, known, known.split(':')[0]].map((scope) => `pause/${scope}`)
+  const baseName = stripSystemPrefix(name)
+  const keys = ['all', name, baseName, baseName.split(':')[0]].map((scope) => `pause/${scope}`)
   return keys.find((key) => space.has(key) && space.flag(key).get().value)
 }

@@ -1,9 +1,10 @@
 /**
- * The keys of the tasks of a space that may be unfinished, as local rows. They are stored with the changes of the tasks, so a start reads only these tasks,
- * however many are over.
+ * A local index of the tasks of a space that may be unfinished. Its rows are stored together with the changes to the
+ * tasks, so startup loads only these tasks, however many have finished.
  *
- * A further row has the number of changes that the space had then. Another number at the start shows that a node of version 0.2 has run on the directory
- * meanwhile, which does not keep these rows. Then all tasks are read.
+ * A marker row records the space's change count as of the last update. A different count at startup means that a
+ * version 0.2 node, which does not maintain the index, has used the directory in the meantime. All tasks are then
+ * scanned.
  */
 import { fromUtf8 } from '../../base/bytes.ts'
 import { decodeValue, encodeValue } from '../../base/msgpack.ts'
@@ -13,72 +14,72 @@ import { localKey, prefixRange } from '../../replica/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
 import type { Store } from '../../store/store.ts'
 
-const nothing = new Uint8Array(0)
+const emptyValue = new Uint8Array(0)
 
-/** The rows of the store, after all changes until now are in it. Throws if the store refuses writes. */
+/** Scans rows of the store once all changes so far have been written to it. Throws if the store rejects writes. */
 export type StoredRows = (range: RowRange) => AsyncIterable<readonly Row[]>
 
 export class UnfinishedTasks {
   readonly #replica: Replica
   readonly #space: Space
   readonly #prefix: string
-  /** The key of the row with the number of changes. */
-  readonly #mark: Uint8Array
-  /** The batch that has the present number. */
-  #markedIn = 0
-  readonly #listed = new Set<string>()
-  /** All unfinished tasks are listed. */
-  #isWhole: boolean
+  /** Key of the marker row, which holds the change count. */
+  readonly #markerKey: Uint8Array
+  /** The batch that carries the current change count. */
+  #markerBatch = 0
+  readonly #keys = new Set<string>()
+  /** Whether the index covers all unfinished tasks. */
+  #isComplete: boolean
   #isEnded = false
 
-  /** `changes`: their number when the store was opened. */
+  /** `changes` is the space's change count when the store was opened. */
   constructor(replica: Replica, store: Pick<Store, 'get'>, space: Space, changes: number) {
     this.#replica = replica
     this.#space = space
     this.#prefix = `unfinished/${space.number}/`
-    this.#mark = localKey(this.#prefix)
-    const mark = store.get(this.#mark)
-    this.#isWhole = mark !== undefined && decodeValue(mark) === changes
+    this.#markerKey = localKey(this.#prefix)
+    const marker = store.get(this.#markerKey)
+    this.#isComplete = marker !== undefined && decodeValue(marker) === changes
   }
 
-  /** Call it in the same step as each change of the space. */
+  /** Updates the marker row. Must be called in the same step as every change to the space. */
   changed(): void {
     const { batch } = this.#replica
-    if (!this.#isWhole || this.#isEnded || this.#markedIn === batch) return
-    this.#markedIn = batch
-    this.#replica.keep(this.#mark, () => encodeValue(this.#space.history.places))
+    if (!this.#isComplete || this.#isEnded || this.#markerBatch === batch) return
+    this.#markerBatch = batch
+    this.#replica.keep(this.#markerKey, () => encodeValue(this.#space.history.places))
   }
 
-  /** A task was changed, and nobody has read the others yet. */
+  /** Indexes a task that changed before the other tasks were loaded. */
   add(key: string): void {
-    if (this.#isWhole) this.#replica.keep(localKey(this.#prefix + key), nothing)
+    if (this.#isComplete) this.#replica.keep(localKey(this.#prefix + key), emptyValue)
   }
 
   set(key: string, isUnfinished: boolean): void {
-    if (this.#listed.has(key) === isUnfinished) return
-    if (isUnfinished) this.#listed.add(key)
-    else this.#listed.delete(key)
-    this.#replica.keep(localKey(this.#prefix + key), isUnfinished ? nothing : undefined)
+    if (this.#keys.has(key) === isUnfinished) return
+    if (isUnfinished) this.#keys.add(key)
+    else this.#keys.delete(key)
+    this.#replica.keep(localKey(this.#prefix + key), isUnfinished ? emptyValue : undefined)
   }
 
-  /** Undefined if some may be missing. */
+  /** Returns the indexed keys, or undefined if the index may be incomplete. */
   async read(stored: StoredRows): Promise<readonly string[] | undefined> {
-    if (!this.#isWhole) return undefined
-    const { length } = this.#mark
-    for await (const rows of stored(prefixRange(this.#mark)))
-      for (const [key] of rows) if (key.length > length) this.#listed.add(fromUtf8(key.subarray(length)))
-    return [...this.#listed]
+    if (!this.#isComplete) return undefined
+    const { length } = this.#markerKey
+    for await (const rows of stored(prefixRange(this.#markerKey)))
+      for (const [key] of rows) if (key.length > length) this.#keys.add(fromUtf8(key.subarray(length)))
+    return [...this.#keys]
   }
 
-  /** A snapshot has brought other tasks. */
+  /** Invalidates the index after a snapshot has brought in other tasks. */
   end(): void {
     this.#isEnded = true
-    this.#replica.keep(this.#mark, undefined)
+    this.#replica.keep(this.#markerKey, undefined)
   }
 
-  /** All tasks were read. */
+  /** Marks the index complete after a full scan. */
   complete(): void {
-    this.#isWhole = true
+    this.#isComplete = true
     this.changed()
   }
 }

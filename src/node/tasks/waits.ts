@@ -1,36 +1,36 @@
-/** Waits that end when somebody ends them, after a time, or when their caller has gone. */
-import { mostTimerMs } from '../../base/waiting/safe-within.ts'
+/** Keyed waits that finish when they are ended explicitly, time out, or are aborted by their caller. */
+import { maxTimerMs } from '../../base/waiting/safe-within.ts'
 
 export class Waits {
-  /** Functions that end a wait, by what is waited for. */
+  /** Callbacks that end each wait, keyed by what it waits for. */
   readonly #waits = new Map<unknown, Set<() => void>>()
 
-  has(what: unknown): boolean {
-    return this.#waits.has(what)
+  has(key: unknown): boolean {
+    return this.#waits.has(key)
   }
 
-  wait(what: unknown, waitMs: number, signal: AbortSignal | undefined): Promise<void> {
+  wait(key: unknown, waitMs: number, signal: AbortSignal | undefined): Promise<void> {
     const { promise, resolve } = Promise.withResolvers<void>()
-    const waits = this.#waits.get(what) ?? new Set()
-    this.#waits.set(what, waits)
+    const waits = this.#waits.get(key) ?? new Set()
+    this.#waits.set(key, waits)
     const stop = (): void => {
       waits.delete(stop)
-      if (waits.size === 0) this.#waits.delete(what)
+      if (waits.size === 0) this.#waits.delete(key)
       clearTimeout(timer)
       signal?.removeEventListener('abort', stop)
       resolve()
     }
-    const timer = setTimeout(stop, Math.min(waitMs, mostTimerMs))
+    const timer = setTimeout(stop, Math.min(waitMs, maxTimerMs))
     signal?.addEventListener('abort', stop, { once: true })
     waits.add(stop)
     return promise
   }
 
-  end(what: unknown): void {
-    for (const stop of this.#waits.get(what) ?? []) stop()
+  end(key: unknown): void {
+    for (const stop of this.#waits.get(key) ?? []) stop()
   }
 
   endAll(): void {
-    for (const what of this.#waits.keys()) this.end(what)
+    for (const key of this.#waits.keys()) this.end(key)
   }
 }

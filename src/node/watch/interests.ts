@@ -1,43 +1,43 @@
-/** Finds the watchers of a key. A write costs nothing for the watchers of other keys. */
+/** Indexes watchers by key and prefix, so that a write costs nothing for the watchers of other keys. */
 
 export interface Interest {
   readonly prefix: string
-  /** Only the key that equals `prefix`. */
+  /** Match only the key that equals `prefix`. */
   readonly exact: boolean
 }
 
-export class Interests<Who extends Interest> {
-  readonly #keys = new Map<string, Set<Who>>()
-  /** Prefixes by their length, because there are usually few different lengths. */
-  readonly #prefixes = new Map<number, Map<string, Set<Who>>>()
+export class Interests<T extends Interest> {
+  readonly #keys = new Map<string, Set<T>>()
+  /** Prefixes grouped by length, because there are usually few distinct lengths. */
+  readonly #prefixes = new Map<number, Map<string, Set<T>>>()
 
   get isEmpty(): boolean {
     return this.#keys.size === 0 && this.#prefixes.size === 0
   }
 
-  add(who: Who): void {
-    const { exact, prefix } = who
-    let named = exact ? this.#keys : this.#prefixes.get(prefix.length)
-    if (named === undefined) this.#prefixes.set(prefix.length, (named = new Map<string, Set<Who>>()))
-    const all = named.get(prefix)
-    if (all === undefined) named.set(prefix, new Set([who]))
-    else all.add(who)
+  add(watcher: T): void {
+    const { exact, prefix } = watcher
+    let byKey = exact ? this.#keys : this.#prefixes.get(prefix.length)
+    if (byKey === undefined) this.#prefixes.set(prefix.length, (byKey = new Map<string, Set<T>>()))
+    const watchers = byKey.get(prefix)
+    if (watchers === undefined) byKey.set(prefix, new Set([watcher]))
+    else watchers.add(watcher)
   }
 
-  delete(who: Who): void {
-    const { exact, prefix } = who
-    const named = exact ? this.#keys : this.#prefixes.get(prefix.length)
-    const all = named?.get(prefix)
-    if (named === undefined || all?.delete(who) !== true || all.size > 0) return
-    named.delete(prefix)
-    if (!exact && named.size === 0) this.#prefixes.delete(prefix.length)
+  delete(watcher: T): void {
+    const { exact, prefix } = watcher
+    const byKey = exact ? this.#keys : this.#prefixes.get(prefix.length)
+    const watchers = byKey?.get(prefix)
+    if (byKey === undefined || watchers?.delete(watcher) !== true || watchers.size > 0) return
+    byKey.delete(prefix)
+    if (!exact && byKey.size === 0) this.#prefixes.delete(prefix.length)
   }
 
   /** Adds all watchers of a key to `into`. */
-  find(key: string, into: Set<Who>): void {
-    for (const who of this.#keys.get(key) ?? []) into.add(who)
-    for (const [length, named] of this.#prefixes) {
-      if (length <= key.length) for (const who of named.get(key.slice(0, length)) ?? []) into.add(who)
+  find(key: string, into: Set<T>): void {
+    for (const watcher of this.#keys.get(key) ?? []) into.add(watcher)
+    for (const [length, byKey] of this.#prefixes) {
+      if (length <= key.length) for (const watcher of byKey.get(key.slice(0, length)) ?? []) into.add(watcher)
     }
   }
 }

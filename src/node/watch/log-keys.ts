@@ -1,6 +1,6 @@
 /**
- * The keys that each segment of a log mentions, joined into one text. A search for a few keys skips the segments
- * without them. When a node comes back, all its watchers ask for what they missed, and each of them would otherwise
+ * Caches the keys that each log segment mentions, concatenated into one string, so that a search for a few keys can
+ * skip the other segments. When a node comes back, all its watchers request what they missed, and each would otherwise
  * read the whole log.
  */
 import { limits } from '../../base/limits.ts'
@@ -9,55 +9,55 @@ import type { OriginLog, Segment } from '../../replica/log.ts'
 
 type KeyedLog = Pick<OriginLog, 'origin' | 'remains'>
 
-/** Larger segments are not indexed, because their text might be as long. A guess: 4 KB a delta. */
-const mostBytes = 1_048_576
-/** Stands before each key. A key that contains it may cause a false match, which only costs some reading. */
-const mark = '\n'
+/** Larger segments are not indexed, because their key string could be just as long. Untuned; allows 4 KB per delta. */
+const maxSegmentBytes = 1_048_576
+/** Precedes each key. A key that contains it can cause a false positive, which only costs extra reads. */
+const separator = '\n'
 
-interface Known {
+interface SegmentKeys {
   /** The last delta that was indexed. The segment may have grown since. */
   readonly last: number
   readonly text: string
 }
 
 export class LogKeys {
-  /** Indexed segments, the most recently used last. */
-  readonly #known = new Map<Segment, Known>()
+  /** Indexed segments in LRU order, most recently used last. */
+  readonly #cache = new Map<Segment, SegmentKeys>()
   #characters = 0
 
-  /** How many deltas must be read before `mention` can answer. */
+  /** Returns how many deltas `mention` would have to read to index this segment. */
   unread(segment: Segment): number {
-    if (segment.bytes > mostBytes) return 0
-    return segment.last - (this.#known.get(segment)?.last ?? segment.first - 1)
+    if (segment.bytes > maxSegmentBytes) return 0
+    return segment.last - (this.#cache.get(segment)?.last ?? segment.first - 1)
   }
 
-  /** May a delta of the segment mention this key, or a key that begins with it? */
+  /** Reports whether a delta in the segment may mention `key` or a key with that prefix. */
   mention(log: KeyedLog, segment: Segment, key: string): boolean {
-    if (segment.bytes > mostBytes) return true
-    const before = this.#known.get(segment)
-    const known = before?.last === segment.last ? before : read(log, segment, before)
-    this.#known.delete(segment)
-    this.#known.set(segment, known)
-    this.#characters += known.text.length - (before?.text.length ?? 0)
-    for (const [oldest, { text }] of this.#known) {
+    if (segment.bytes > maxSegmentBytes) return true
+    const cached = this.#cache.get(segment)
+    const current = cached?.last === segment.last ? cached : indexSegment(log, segment, cached)
+    this.#cache.delete(segment)
+    this.#cache.set(segment, current)
+    this.#characters += current.text.length - (cached?.text.length ?? 0)
+    for (const [oldest, { text }] of this.#cache) {
       if (this.#characters <= limits.logKeyCharacters) break
-      this.#known.delete(oldest)
+      this.#cache.delete(oldest)
       this.#characters -= text.length
     }
-    return known.text.includes(mark + key)
+    return current.text.includes(separator + key)
   }
 }
 
-function read(log: KeyedLog, { first, last }: Segment, before: Known | undefined): Known {
+function indexSegment(log: KeyedLog, { first, last }: Segment, cached: SegmentKeys | undefined): SegmentKeys {
   const keys = new Set<string>()
-  for (let seq = before === undefined ? first : before.last + 1; seq <= last; seq++) {
+  for (let seq = cached === undefined ? first : cached.last + 1; seq <= last; seq++) {
     const entry = log.remains(seq)
     if (entry === undefined) continue
     const { clears, writes } = decodeDelta(log.origin, seq, entry.body)
     for (const { key } of clears) keys.add(key)
     for (const { key } of writes) keys.add(key)
   }
-  let text = before?.text ?? ''
-  for (const key of keys) text += mark + key
+  let text = cached?.text ?? ''
+  for (const key of keys) text += separator + key
   return { last, text }
 }

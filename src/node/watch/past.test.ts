@@ -5,7 +5,7 @@ import { encodeDelta } from '../../crdt/delta.ts'
 import type { OriginId } from '../../crdt/dot.ts'
 import type { Segment } from '../../replica/log.ts'
 import { LogKeys } from './log-keys.ts'
-import { Past, mentioning } from './past.ts'
+import { LogMergeReader, keyPrefilter } from './past.ts'
 import { fc } from '../../../test/support/fast-check.ts'
 
 interface TestLog {
@@ -82,14 +82,14 @@ test('[W2] past changes are read in order, and pruned ones are reported as a gap
         for (const [at, writer] of order.entries()) {
           append(logs[writer] as TestLog, at + 1, 5)
           // Somebody looked for it before there was more.
-          if (at === from) new Past(logs, 0, at + 1, search).take()
+          if (at === from) new LogMergeReader(logs, 0, at + 1, search).take()
         }
         const raise = (log: TestLog, floor: number): void => {
           log.floor = Math.max(log.floor, Math.min(floor, log.seq + 1))
         }
         for (const [at, log] of logs.entries()) raise(log, floors[at] ?? 0)
         const until = Math.min(from + length, order.length)
-        const past = new Past(logs, from, until, search)
+        const past = new LogMergeReader(logs, from, until, search)
         expect(past.wasCut()).toBe(heldOf(logs, from, until).length < until - from)
         const isWanted = (place: number): boolean => keyAt(place).startsWith(key)
         const held = (): number[] => heldOf(logs, from, until).filter(isWanted)
@@ -116,7 +116,7 @@ test('many watches on different keys read most of the log only once', () => {
   for (let place = 1; place <= deltas; place++) append(log, place, segmentDeltas)
   const keys = new LogKeys()
   for (let at = 0; at < watchers; at++) {
-    const past = new Past([log], 0, deltas, { key: `watched-${at}`, keys })
+    const past = new LogMergeReader([log], 0, deltas, { key: `watched-${at}`, keys })
     while (past.take() !== undefined) past.isSliceRead()
   }
   expect(log.reads).toBeLessThan(2 * deltas)
@@ -124,7 +124,7 @@ test('many watches on different keys read most of the log only once', () => {
 
 test('a key or a prefix is found in the bytes of a delta', () => {
   const body = utf8('\u0003…tasks/é-1…')
-  const found = (text: string): boolean => mentioning(text)(body)
+  const found = (text: string): boolean => keyPrefilter(text)(body)
   expect(['tasks/é-1', 'tasks/', '', '\ud83d'].map(found)).toEqual([true, true, true, true])
   expect(['tasks/é-2', 'x'].map(found)).toEqual([false, false])
 })

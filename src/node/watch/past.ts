@@ -1,43 +1,43 @@
 /**
- * Reads the deltas that a space applied in a range of its local order, from the logs of their origins. Each log is in
- * that order already, so only the next delta of each log is in memory, however long the range.
+ * Reads the deltas that a space applied in a range of its local apply order, by a k-way merge of the per-origin logs.
+ * Each log is already in that order, so only one delta per log is in memory, however long the range.
  */
 import { binaryString, utf8 } from '../../base/bytes.ts'
 import type { OriginLog, Segment } from '../../replica/log.ts'
 import type { LogKeys } from './log-keys.ts'
 
-/** How many bytes of logs are read in one turn of the event loop, by all readers together. A guess: some milliseconds. */
+/** Log bytes read per event loop tick, across all readers. Untuned; amounts to a few milliseconds. */
 const sliceBytes = 262_144
-/** Reading a row costs as much as this many bytes, in addition to its own. A guess. */
+/** Fixed cost of reading a row, in bytes, added to its size. Untuned. */
 const rowWeight = 512
 
 type Log = Pick<OriginLog, 'origin' | 'seq' | 'floor' | 'place' | 'remains' | 'segments'>
 
-/** Look only for deltas about this key, or about keys that begin with it. Others may be returned too. */
+/** Restricts the read to deltas that mention this key or key prefix. False positives are possible. */
 interface Search {
   readonly key: string
   readonly keys: LogKeys
 }
 
 /** A delta as stored in a log. */
-export interface Passed {
+export interface LoggedDelta {
   readonly log: Log
   readonly origin: Log['origin']
   readonly seq: number
   readonly place: number
   readonly body: Uint8Array
-  /** The delta was purged: its values are missing. */
+  /** The delta was purged, so its values are missing. */
   readonly isPurged: boolean
-  /** Up to this sequence, the log is read delta by delta. */
+  /** Up to this sequence number, the log is read delta by delta, without skipping. */
   readonly readTo: number
 }
 
-export class Past {
+export class LogMergeReader {
   readonly #until: number
   readonly #search: Search | undefined
-  /** The next delta of each log, the earliest first. */
-  readonly #next: Passed[] = []
-  #isCut: boolean
+  /** The next delta of each log, earliest first. */
+  readonly #next: LoggedDelta[] = []
+  #hasGap: boolean
   /** Bytes read since the last slice. */
   #readBytes = 0
 
@@ -53,59 +53,59 @@ export class Past {
       count += (log.place <= until ? log.seq + 1 : firstAfter(log, until)) - first
       this.#add(log, first, 0)
     }
-    this.#isCut = count < until - from
+    this.#hasGap = count < until - from
   }
 
   /** The delta that `take` returns next. */
-  get first(): Passed | undefined {
+  get first(): LoggedDelta | undefined {
     return this.#next[0]
   }
 
-  take(): Passed | undefined {
-    const passed = this.#next.shift()
-    if (passed !== undefined) this.#add(passed.log, passed.seq + 1, passed.readTo)
-    return passed
+  take(): LoggedDelta | undefined {
+    const delta = this.#next.shift()
+    if (delta !== undefined) this.#add(delta.log, delta.seq + 1, delta.readTo)
+    return delta
   }
 
-  /** Has a whole slice been read since the last call that returned true? Then let others run. */
+  /** Reports whether a full slice has been read since this last returned true. If so, the caller should yield. */
   isSliceRead(): boolean {
     const isRead = this.#readBytes > sliceBytes
     if (isRead) this.#readBytes = 0
     return isRead
   }
 
-  /** Are deltas missing before the first one because the logs were pruned? Returns true only once. */
+  /** Reports whether pruning removed deltas that precede `first`. Each gap is reported only once. */
   wasCut(): boolean {
-    const was = this.#isCut
-    this.#isCut = false
-    return was
+    const hadGap = this.#hasGap
+    this.#hasGap = false
+    return hadGap
   }
 
-  #add(log: Log, wanted: number, readTo: number): void {
+  #add(log: Log, fromSeq: number, readTo: number): void {
     // Logs may be pruned while they are read.
-    if (wanted < log.floor) this.#isCut = true
-    let seq = Math.max(wanted, log.floor)
+    if (fromSeq < log.floor) this.#hasGap = true
+    let seq = Math.max(fromSeq, log.floor)
     let to = readTo
-    if (this.#search !== undefined && seq > readTo) [seq, to] = this.#passOver(this.#search, log, seq)
+    if (this.#search !== undefined && seq > readTo) [seq, to] = this.#skipSegment(this.#search, log, seq)
     const entry = log.remains(seq)
     if (entry === undefined || entry.place > this.#until) return
     const { place, body, isPurged } = entry
     this.#readBytes += body.length + rowWeight
     let at = 0
-    while (at < this.#next.length && (this.#next[at] as Passed).place < place) at++
+    while (at < this.#next.length && (this.#next[at] as LoggedDelta).place < place) at++
     this.#next.splice(at, 0, { log, origin: log.origin, seq, place, body, isPurged, readTo: to })
   }
 
   /**
-   * Skips a segment without the key, except its last delta. Returns the next sequence to read, and up to where to read
-   * delta by delta.
+   * Skips to the last delta of a segment that does not mention the key. Returns the next sequence number to read, and
+   * the one up to which to read delta by delta.
    */
-  #passOver({ key, keys }: Search, log: Log, seq: number): readonly [number, number] {
-    const segment = segmentWith(log, seq)
+  #skipSegment({ key, keys }: Search, log: Log, seq: number): readonly [number, number] {
+    const segment = findSegment(log, seq)
     if (segment === undefined) return [seq, seq]
     const unread = keys.unread(segment)
     if (unread > 0) {
-      // Leave it to the next slice.
+      // This slice is used up, so defer indexing to the next one.
       if (this.#readBytes > sliceBytes) return [seq, seq]
       this.#readBytes += unread * rowWeight + segment.bytes
     }
@@ -113,7 +113,7 @@ export class Past {
   }
 }
 
-function segmentWith({ segments }: Log, seq: number): Segment | undefined {
+function findSegment({ segments }: Log, seq: number): Segment | undefined {
   let [low, high] = [0, segments.length]
   while (low < high) {
     const middle = Math.floor((low + high) / 2)
@@ -123,7 +123,10 @@ function segmentWith({ segments }: Log, seq: number): Segment | undefined {
   return segments[low]
 }
 
-/** The first sequence in the log after a place. If the log ends before, the next sequence that it will get. */
+/**
+ * Returns the first sequence number in the log that was applied after the local position `place`, or the log's next
+ * sequence number if there is none.
+ */
 function firstAfter(log: Log, place: number): number {
   let [low, high] = [log.floor, log.seq + 1]
   while (low < high) {
@@ -136,10 +139,10 @@ function firstAfter(log: Log, place: number): number {
 }
 
 /**
- * Returns a test whether a delta mentions this key or one that begins with it. Keys are stored as plain bytes, so most
- * deltas are skipped without decoding.
+ * Returns a predicate that tests whether an encoded delta may mention this key or key prefix. Keys are stored as plain
+ * bytes, so most deltas are ruled out without decoding.
  */
-export function mentioning(text: string): (body: Uint8Array) => boolean {
+export function keyPrefilter(text: string): (body: Uint8Array) => boolean {
   // A lone surrogate has no UTF-8 bytes to search for.
   const needle = text.isWellFormed() ? binaryString(utf8(text)) : ''
   return needle === '' ? () => true : (body) => contains(body, needle)

@@ -1,59 +1,59 @@
 /**
- * The deltas that a node applied last, in order, shared by all its watchers. A watcher that is busy with one change
- * finds the next one here when it asks. So no events are built for idle readers, one memory limit covers all watchers,
- * and a reader that is slightly behind need not read the log.
+ * A buffer of the most recently applied deltas, in order, shared by all watchers of a node. A watcher pulls its next
+ * change from here when it is ready. As a result, no events are built for idle readers, one memory limit covers all
+ * watchers, and a reader that lags slightly need not read the log.
  */
 import { limits } from '../../base/limits.ts'
-import type { Applied } from '../../replica/replica.ts'
+import type { AppliedDelta } from '../../replica/replica.ts'
 
-/** Estimated memory of a delta besides its bytes. A guess. */
+/** Estimated memory overhead per delta, in addition to its bytes. Untuned. */
 const deltaWeight = 500
 
-export interface Told extends Pick<Applied, 'space' | 'delta' | 'body' | 'place' | 'own'> {
+export interface BufferedChange extends Pick<AppliedDelta, 'space' | 'delta' | 'body' | 'place' | 'own'> {
   /** Entries that no longer existed after the delta. */
   readonly gone: readonly string[]
 }
 
-export class Recent {
-  #kept: Told[] = []
-  /** The number of leading items in `#kept` that were removed. */
-  #left = 0
+export class RecentChanges {
+  #buffer: BufferedChange[] = []
+  /** Number of leading items in `#buffer` that have been removed. */
+  #head = 0
   #sizeBytes = 0
-  /** The number of the oldest delta. Deltas are numbered in order. */
+  /** Index of the oldest delta. Deltas are numbered consecutively. */
   first = 0
 
-  /** The number of the next delta. */
+  /** Index that the next delta will get. */
   get end(): number {
-    return this.first + this.#kept.length - this.#left
+    return this.first + this.#buffer.length - this.#head
   }
 
   get isFull(): boolean {
     return this.#sizeBytes > limits.recentBytes
   }
 
-  at(number: number): Told {
-    return this.#kept[this.#left + number - this.first] as Told
+  at(number: number): BufferedChange {
+    return this.#buffer[this.#head + number - this.first] as BufferedChange
   }
 
-  add(told: Told): void {
-    this.#kept.push(told)
-    this.#sizeBytes += told.body.length + deltaWeight
+  add(change: BufferedChange): void {
+    this.#buffer.push(change)
+    this.#sizeBytes += change.body.length + deltaWeight
   }
 
   /** Removes the oldest delta. */
   shift(): void {
     this.#sizeBytes -= this.at(this.first).body.length + deltaWeight
     this.first++
-    this.#left++
-    if (2 * this.#left < this.#kept.length) return
-    this.#kept = this.#kept.slice(this.#left)
-    this.#left = 0
+    this.#head++
+    if (2 * this.#head < this.#buffer.length) return
+    this.#buffer = this.#buffer.slice(this.#head)
+    this.#head = 0
   }
 
   clear(): void {
     this.first = this.end
-    this.#kept = []
-    this.#left = 0
+    this.#buffer = []
+    this.#head = 0
     this.#sizeBytes = 0
   }
 }

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { limits } from '../../base/limits.ts'
-import type { Applied } from '../../replica/replica.ts'
-import { Recent, type Told } from './recent.ts'
+import type { AppliedDelta } from '../../replica/replica.ts'
+import { RecentChanges, type BufferedChange } from './recent.ts'
 import { openNode } from '../open/open.ts'
 import { WatchQueue, type EntryChanged, type WatchEvent } from './watch.ts'
 import { fc } from '../../../test/support/fast-check.ts'
@@ -10,8 +10,8 @@ import { fc } from '../../../test/support/fast-check.ts'
 const mostChanges = limits.watchBuffer / 2
 
 /** A delta that says nothing but which one it is; every third has nothing for the watcher. */
-function toldOf(place: number): Told {
-  const { space, delta, own } = {} as Applied
+function toldOf(place: number): BufferedChange {
+  const { space, delta, own } = {} as AppliedDelta
   return { space, delta, body: new Uint8Array(place % 50), place, own, gone: [] }
 }
 
@@ -37,7 +37,7 @@ test('[W3] every reader gets all changes in order, or is told where a gap begins
   )
   await fc.assert(
     fc.asyncProperty(fc.array(step, { maxLength: 200 }), async (steps) => {
-      const recent = new Recent()
+      const recent = new RecentChanges()
       const queue = new WatchQueue(
         {
           space: 's',

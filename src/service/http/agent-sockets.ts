@@ -1,8 +1,10 @@
 /**
- * A socket of the node for each agent that the keeper runs. Requests there need no token, and have the rights of that agent. So the program of an agent
- * holds no secret, and a container that gets only the folder of its own socket reaches nothing else.
+ * Gives each agent that the controller runs its own socket to the node. Requests on it need no token, and have that
+ * agent's permissions. An agent's process therefore holds no secret, and a container that mounts only the directory of
+ * its own socket can reach nothing else.
  *
- * The keeper writes the agents and their rights to a file. The node follows the file, so agents go on while no keeper runs.
+ * The controller writes the agents and their grants to a file. The node polls that file, so agents keep working while
+ * no controller is running.
  */
 import { chmodSync, existsSync, mkdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { createServer, type Server, type Socket } from 'node:net'
@@ -14,21 +16,21 @@ import type { Caller, Grant } from '../access-rights.ts'
 import { check, mapOf } from '../../base/schema.ts'
 import { grantsSchema } from '../tokens.ts'
 
-type Rights = Readonly<Record<string, readonly Grant[]>>
+type GrantsByAgent = Readonly<Record<string, readonly Grant[]>>
 
-/** A guess: an agent that starts waits for so long, and a look takes some microseconds. */
-const lookMs = 250
-const openMs = 10_000
+/** Polling interval. Untuned: it delays the start of an agent by as much, and a check takes a few microseconds. */
+const pollIntervalMs = 250
+const openTimeoutMs = 10_000
 
-/** The keeper's side. */
+/** The controller's side. */
 export class AgentSockets {
-  /** Has a folder for each agent, with the socket `node.sock`. */
+  /** Contains one directory per agent, with the socket `node.sock`. */
   readonly folder: string
   readonly #file: string
-  /** The stamp of the file that this keeper has written. */
-  #own: string | undefined
-  /** The rights with which all sockets are open. */
-  #opened = ''
+  /** The stamp of the file as this controller last wrote it. */
+  #ownStamp: string | undefined
+  /** The serialized grants for which all sockets are known to be open. */
+  #appliedGrants = ''
 
   /** `dir` is the data directory of the node. */
   constructor(dir: string) {
@@ -40,7 +42,7 @@ export class AgentSockets {
     return join(this.folder, agent, 'node.sock')
   }
 
-  /** The reason why an agent cannot have a socket. */
+  /** Returns the reason why an agent cannot have a socket, if there is one. */
   missing(agent: string): string | undefined {
     const path = this.pathOf(agent)
     return isSocketPath(path) ? undefined : `the system takes no socket with so long a path: ${path}`
@@ -49,53 +51,57 @@ export class AgentSockets {
   /** Resolves when exactly these agents can use their sockets. */
   async open(grants: ReadonlyMap<string, readonly Grant[]>): Promise<void> {
     const agents = [...grants.keys()].filter((agent) => this.missing(agent) === undefined)
-    const rights = JSON.stringify(Object.fromEntries(agents.map((agent) => [agent, grants.get(agent)])))
-    if (this.#own !== undefined && this.#own !== this.stamp())
+    const json = JSON.stringify(Object.fromEntries(agents.map((agent) => [agent, grants.get(agent)])))
+    if (this.#ownStamp !== undefined && this.#ownStamp !== this.stamp())
       throw new Error(`another keeper has taken the sockets in ${this.folder}. A node serves the agents of one keeper`)
-    if (rights === this.#opened) return
-    const fresh = `${this.#file}.new`
-    writeFileSync(fresh, rights, { mode: 0o600 })
-    renameSync(fresh, this.#file)
-    this.#own = this.stamp()
+    if (json === this.#appliedGrants) return
+    const tempFile = `${this.#file}.new`
+    writeFileSync(tempFile, json, { mode: 0o600 })
+    renameSync(tempFile, this.#file)
+    this.#ownStamp = this.stamp()
     const isOpen = (agent: string): boolean => existsSync(this.pathOf(agent))
-    for (let waitedMs = 0; !agents.every(isOpen); waitedMs += lookMs) {
-      if (waitedMs >= openMs) throw new Error(`the node opens no sockets in ${this.folder}. Its version may be older`)
-      await sleep(lookMs)
+    for (let waitedMs = 0; !agents.every(isOpen); waitedMs += pollIntervalMs) {
+      if (waitedMs >= openTimeoutMs)
+        throw new Error(`the node opens no sockets in ${this.folder}. Its version may be older`)
+      await sleep(pollIntervalMs)
     }
-    this.#opened = rights
+    this.#appliedGrants = json
   }
 
-  rights(): Rights {
+  rights(): GrantsByAgent {
     const rights: unknown = existsSync(this.#file) ? JSON.parse(readFileSync(this.#file, 'utf8')) : {}
     check(mapOf(grantsSchema), rights)
-    return rights as Rights
+    return rights as GrantsByAgent
   }
 
-  /** Changes with the rights. */
+  /** Returns a value that changes whenever the file of grants does. */
   stamp(): string {
     const { ino = 0, mtimeMs = 0 } = statSync(this.#file, { throwIfNoEntry: false }) ?? {}
     return `${ino}:${mtimeMs}`
   }
 }
 
-interface Door {
+interface AgentListener {
   readonly server: Server
   readonly grants: readonly Grant[]
   readonly connections: ReadonlySet<Socket>
 }
 
-/** The node's side: `enter` gets each connection with its caller. Returns a function that ends it, and resolves when all connections are closed. */
+/**
+ * The node's side. Passes each connection to `accept` with its caller. Returns a function that stops serving, and
+ * resolves when all connections have closed.
+ */
 export function serveAgents(
   dir: string,
-  enter: (socket: Socket, caller: Caller) => void,
-  failed: (error: unknown) => void,
+  accept: (socket: Socket, caller: Caller) => void,
+  onError: (error: unknown) => void,
 ): () => Promise<unknown> {
   const sockets = new AgentSockets(dir)
-  const doors = new Map<string, Door>()
-  const open = (agent: string, grants: readonly Grant[]): Door => {
+  const listeners = new Map<string, AgentListener>()
+  const open = (agent: string, grants: readonly Grant[]): AgentListener => {
     const path = sockets.pathOf(agent)
-    // Other users of the host must not pass the first folder, which Docker may have made. A container has the second one, and may run its program as any
-    // user.
+    // Other users of the host must not get past the outer directory, which Docker may have created. A container mounts
+    // the inner one, and may run its process as any user.
     mkdirSync(dirname(path), { recursive: true })
     chmodSync(sockets.folder, 0o700)
     chmodSync(dirname(path), 0o755)
@@ -104,33 +110,34 @@ export function serveAgents(
     const server = createServer({ allowHalfOpen: true }, (socket) => {
       connections.add(socket)
       socket.once('close', () => connections.delete(socket))
-      enter(socket, { id: `agent:${agent}`, agent, grants })
+      accept(socket, { id: `agent:${agent}`, agent, grants })
     })
-    server.on('error', failed).unref().listen({ path, readableAll: true, writableAll: true })
+    server.on('error', onError).unref().listen({ path, readableAll: true, writableAll: true })
     return { server, grants, connections }
   }
   let stamp = ''
-  const look = (): void => {
-    const now = sockets.stamp()
-    if (now === stamp) return
-    stamp = now
+  const poll = (): void => {
+    const current = sockets.stamp()
+    if (current === stamp) return
+    stamp = current
     try {
-      const rights = sockets.rights()
-      for (const [agent, { server, grants, connections }] of doors) {
-        if (isDeepStrictEqual(grants, rights[agent])) continue
-        doors.delete(agent)
+      const grantsByAgent = sockets.rights()
+      for (const [agent, { server, grants, connections }] of listeners) {
+        if (isDeepStrictEqual(grants, grantsByAgent[agent])) continue
+        listeners.delete(agent)
         server.close()
         for (const socket of connections) socket.destroy()
       }
-      for (const [agent, grants] of Object.entries(rights)) if (!doors.has(agent)) doors.set(agent, open(agent, grants))
+      for (const [agent, grants] of Object.entries(grantsByAgent))
+        if (!listeners.has(agent)) listeners.set(agent, open(agent, grants))
     } catch (error) {
-      failed(error)
+      onError(error)
     }
   }
-  look()
-  const looking = setInterval(look, lookMs).unref()
+  poll()
+  const timer = setInterval(poll, pollIntervalMs).unref()
   return () => {
-    clearInterval(looking)
-    return Promise.all(Array.from(doors.values(), ({ server }) => new Promise((resolve) => server.close(resolve))))
+    clearInterval(timer)
+    return Promise.all(Array.from(listeners.values(), ({ server }) => new Promise((resolve) => server.close(resolve))))
   }
 }

@@ -1,4 +1,4 @@
-/** The requests of the HTTP API: which callers are admitted, which route answers, and how errors are reported. */
+/** The request pipeline of the HTTP API: admission, fair scheduling, routing and error responses. */
 import { isUtf8 } from 'node:buffer'
 import type { IncomingMessage } from 'node:http'
 import type { Socket } from 'node:net'
@@ -8,13 +8,13 @@ import { LogController, fastify } from 'fastify'
 import type { FastifyError, FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { SkeinError, type ErrorCode } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import { trusted, type Caller } from '../access-rights.ts'
+import { trustedCaller, type Caller } from '../access-rights.ts'
 import type { Connections } from './connections.ts'
 import { serveConsole } from './console.ts'
 import type { EventStreams } from './events.ts'
-import type { Gate } from './gate.ts'
+import type { RequestAdmission } from './gate.ts'
 import type { HttpOptions } from './http.ts'
-import { received } from '../../base/json.ts'
+import { parseUntrustedJson } from '../../base/json.ts'
 import { McpRoute } from './mcp.ts'
 import { openApi } from './open-api.ts'
 import { problemOf } from '../problem.ts'
@@ -23,57 +23,63 @@ import type { HttpCall, Route } from './route.ts'
 import { routes } from './routes/all-routes.ts'
 import { createServers, type Servers } from './servers.ts'
 import type { Service } from '../service.ts'
-import { Shares, type AllPlaces } from '../shares.ts'
-import { refuseUpgrade, type Streams } from './stream.ts'
+import { FairQuota, type ServerSlots } from '../shares.ts'
+import { rejectUpgrade, type Streams } from './stream.ts'
 
-interface Parts {
+interface AppDeps {
   readonly service: Service
-  readonly gate: Gate
+  readonly gate: RequestAdmission
   readonly connections: Connections
-  readonly places: AllPlaces
+  readonly places: ServerSlots
   readonly events: EventStreams
   readonly streams: Streams
 }
 
 /**
- * Only responses longer than this many characters count as unread memory. The system's buffers mostly take shorter ones
- * at once. A guess.
+ * Only responses longer than this many characters count against the limit on buffered data. The kernel's socket buffers
+ * usually absorb shorter ones immediately. Untuned.
  */
-const worthCounting = 65_536
-/** A key of `limits.keyBytes`, each byte percent-encoded. */
-const parameterLength = 3 * limits.keyBytes
+const minTrackedResponseLength = 65_536
+/** Allows a key of `limits.keyBytes` with every byte percent-encoded. */
+const maxParameterLength = 3 * limits.keyBytes
 
-/** Requests are checked by the operations, so fastify gets no schemas. Without this, it would load two compilers. */
+/**
+ * Operations validate their own requests, so Fastify gets no schemas. This stub keeps it from loading two schema
+ * compilers.
+ */
 const noSchemas = (): never => {
   throw new Error('fastify gets no schemas')
 }
 
 export async function createApp(
-  { service, gate, connections, places, events, streams }: Parts,
+  { service, gate, connections, places, events, streams }: AppDeps,
   { logger, answered, asked, refused, tls, mcpServer, hasConsole = true }: HttpOptions,
   stalledMs: number,
 ): Promise<{
   readonly app: FastifyInstance
   readonly servers: Servers
-  /** Serves a connection of this caller, which needs no token. */
+  /** Serves a connection on behalf of a caller that needs no token. */
   readonly enter: (socket: Socket, caller: Caller) => void
 }> {
   let servers: Servers | undefined
-  /** The callers at sockets that need no token. */
+  /** The callers of sockets that need no token. */
   const owners = new WeakMap<Socket, Caller>()
-  /** `requests` count against the token's rate limit. 0 only checks that the caller is still allowed. */
+  /**
+   * Authenticates a request and charges `requests` against the token's rate limit. With 0, it only checks that the
+   * caller is still authorized.
+   */
   const callerOf = (request: IncomingMessage, requests: number): Caller => {
     const owner = owners.get(request.socket)
     const caller = gate.callerOf(request, owner, requests)
     if (requests > 0) asked?.(caller, requests)
-    if (requests > 0 && owner !== atAdminSocket) connections.settle(request.socket, caller)
+    if (requests > 0 && owner !== adminSocketCaller) connections.settle(request.socket, caller)
     return caller
   }
-  const unreadable = (error: NodeJS.ErrnoException, socket: Socket): void => {
-    const why = socket.writable ? unreadability(error) : undefined
-    if (why === undefined) return void socket.destroy(error)
-    refused?.({ at: 'request', code: why.code })
-    refuseUpgrade(socket, why)
+  const onClientError = (error: NodeJS.ErrnoException, socket: Socket): void => {
+    const rejection = socket.writable ? toClientError(error) : undefined
+    if (rejection === undefined) return void socket.destroy(error)
+    refused?.({ at: 'request', code: rejection.code })
+    rejectUpgrade(socket, rejection)
   }
   const upgrade = async (request: IncomingMessage, socket: Duplex, head: Buffer): Promise<void> => {
     try {
@@ -85,11 +91,11 @@ export async function createApp(
         return await mcp.relay(request, request.socket, admit)
       }
       if (path !== '/v1/stream') throw new SkeinError('not_found', 'only /v1/stream and /mcp can be upgraded')
-      // If the request is not a valid WebSocket handshake, the library has already answered it.
+      // If the request is not a valid WebSocket handshake, the library has already responded.
       if (!streams.upgrade(request, socket, head, admit)) refused?.({ at: 'upgrade', code: 'invalid_argument' })
     } catch (error) {
       refused?.({ at: 'upgrade', code: problemOf(error).code })
-      refuseUpgrade(socket, error)
+      rejectUpgrade(socket, error)
     }
   }
   const app = fastify({
@@ -98,9 +104,9 @@ export async function createApp(
     exposeHeadRoutes: false,
     bodyLimit: limits.httpBodyBytes,
     return503OnClosing: false,
-    routerOptions: { maxParamLength: parameterLength },
+    routerOptions: { maxParamLength: maxParameterLength },
     schemaController: { compilersFactory: { buildValidator: noSchemas, buildSerializer: noSchemas } },
-    clientErrorHandler: unreadable,
+    clientErrorHandler: onClientError,
     frameworkErrors(error, _request, reply) {
       const problem = problemFor(error)
       refused?.({ at: 'request', code: problem.code })
@@ -112,9 +118,9 @@ export async function createApp(
         if (connections.enter(socket)) refused?.({ at: 'connection', code: 'rate_limited' })
       })
       servers.socket.on('connection', (socket) => {
-        if (!owners.has(socket)) owners.set(socket, atAdminSocket)
+        if (!owners.has(socket)) owners.set(socket, adminSocketCaller)
       })
-      servers.socket.on('clientError', unreadable)
+      servers.socket.on('clientError', onClientError)
       for (const server of [servers.port, servers.socket]) {
         server.timeout = stalledMs
         server.on('upgrade', (...upgraded) => void upgrade(...upgraded))
@@ -131,60 +137,65 @@ export async function createApp(
     { parseAs: 'buffer' },
     async ({ raw }: FastifyRequest, bytes: Buffer) => {
       if (bytes.length === 0) return undefined
-      // A body is only looked at when it is its caller's turn.
-      await turnOf(callers.get(raw) ?? nobody, bytes.length)
-      const text = inflated(bytes, raw.headers['content-encoding'])
+      // Parse the body only once the scheduler gives its caller a turn.
+      await waitForTurn(callers.get(raw) ?? anonymous, bytes.length)
+      const text = decompress(bytes, raw.headers['content-encoding'])
       // Decoding invalid UTF-8 would silently store U+FFFD in place of the original bytes.
       if (!isUtf8(text)) throw new SkeinError('invalid_argument', 'the body is not UTF-8')
-      return received(text)
+      return parseUntrustedJson(text)
     },
   )
-  const held = new Shares<() => void>()
-  /** Bodies that wait for their turn, and answers that wait for their reader, take memory. When there is too much, the caller with the most loses its oldest. */
-  const hold = (caller: Caller, size: number, lose: () => void): (() => void) => {
-    const one = held.hold(caller.id, lose, size)
-    while (held.size > limits.httpUnreadBytes) {
-      const oldest = held.oldestOfLargest()
+  const buffered = new FairQuota<() => void>()
+  /**
+   * Accounts for the memory of a request body that waits for the scheduler, or of a response that waits for its reader.
+   * Above the limit, the caller that uses the most has its oldest item evicted.
+   */
+  const trackBuffer = (caller: Caller, size: number, evict: () => void): (() => void) => {
+    const lease = buffered.hold(caller.id, evict, size)
+    while (buffered.size > limits.httpUnreadBytes) {
+      const oldest = buffered.oldestOfLargest()
       if (oldest === undefined) break
-      held.release(oldest)
+      buffered.release(oldest)
       oldest.item()
     }
-    return () => held.release(one)
+    return () => buffered.release(lease)
   }
-  const turnOf = (caller: Caller, size: number): Promise<void> | undefined => {
+  const waitForTurn = (caller: Caller, size: number): Promise<void> | undefined => {
     if (turn.begins(caller.id)) return undefined
-    const what = 'too many requests of this caller wait for their turn'
+    const message = 'too many requests of this caller wait for their turn'
     return new Promise((resolve, reject) => {
-      const release = hold(caller, size, () => reject(new SkeinError('rate_limited', what, { retryAfterMs: 1000 })))
+      const release = trackBuffer(caller, size, () =>
+        reject(new SkeinError('rate_limited', message, { retryAfterMs: 1000 })),
+      )
       void turn.enter(caller.id).then(release).then(resolve)
     })
   }
   const callers = new WeakMap<IncomingMessage, Caller>()
   app.addHook('onRequest', async (request, reply) => {
-    reply.raw.on('timeout', cutOffReader)
+    reply.raw.on('timeout', disconnectStalledReader)
     const { raw } = request
     checkQuery(raw.url ?? '')
     if (!owners.has(raw.socket)) {
       const origin = gate.checkSource(raw)
       if (origin !== undefined) {
-        allow(reply, origin)
+        setCorsHeaders(reply, origin)
         if (raw.method === 'OPTIONS') return preflight(reply)
       }
     }
     const route = request.routeOptions.config as { readonly open?: boolean }
-    // Health checks and the like are answered at once.
+    // Open routes, such as health checks, bypass the scheduler.
     if (route.open === true) return undefined
     const caller = callerOf(raw, 1)
     callers.set(raw, caller)
     const hasBody = Number(raw.headers['content-length'] ?? 0) > 0 || raw.headers['transfer-encoding'] !== undefined
-    if (!hasBody) await turnOf(caller, 0)
+    if (!hasBody) await waitForTurn(caller, 0)
     return undefined
   })
   app.addHook('onSend', (request, { raw }, payload, done) => {
-    if (typeof payload === 'string' && payload.length > worthCounting) {
+    if (typeof payload === 'string' && payload.length > minTrackedResponseLength) {
       raw.once(
         'close',
-        hold(callers.get(request.raw) ?? nobody, payload.length, () => raw.destroy()),
+        trackBuffer(callers.get(request.raw) ?? anonymous, payload.length, () => raw.destroy()),
       )
     }
     done()
@@ -202,18 +213,18 @@ export async function createApp(
     })
   }
   app.setErrorHandler<FastifyError>((error, request, reply) => {
-    const told = problemFor(error)
-    if (told.code === 'internal') request.log.error(error)
-    return send(reply, told)
+    const problem = problemFor(error)
+    if (problem.code === 'internal') request.log.error(error)
+    return send(reply, problem)
   })
   app.setNotFoundHandler((request, reply) =>
     send(reply, problemOf(new SkeinError('not_found', `there is no ${request.method} ${request.url.split('?')[0]}`))),
   )
   const callOf = ({ raw }: FastifyRequest, reply: FastifyReply): HttpCall => {
-    return { service, events, reply, caller: callers.get(raw) ?? nobody, recheck: () => callerOf(raw, 0) }
+    return { service, events, reply, caller: callers.get(raw) ?? anonymous, recheck: () => callerOf(raw, 0) }
   }
   for (const route of routes) addRoute(app, route, callOf)
-  for (const [path, those] of Map.groupBy(routes, urlOf)) refuseOtherMethods(app, path, those.map(methodOf))
+  for (const [path, pathRoutes] of Map.groupBy(routes, urlOf)) rejectOtherMethods(app, path, pathRoutes.map(methodOf))
   if (hasConsole) serveConsole(app)
   const mcp = new McpRoute(service, places.streams, mcpServer)
   app.route({
@@ -242,10 +253,10 @@ export async function createApp(
 }
 
 /**
- * Called when a connection was inactive for too long. Unread data occupies memory, so its reader is cut off. A client
- * that still waits for a response is left alone.
+ * Called when a connection has been inactive for too long. Disconnects a client that is not reading, because its unread
+ * data occupies memory. A client that is still waiting for a response is left alone.
  */
-function cutOffReader(socket: Socket): void {
+function disconnectStalledReader(socket: Socket): void {
   if (socket.writableLength > 0) socket.destroy()
 }
 
@@ -282,29 +293,29 @@ function urlOf(route: Route): string {
   return routePath(route).replaceAll(/\{(\w+)\}/g, ':$1')
 }
 
-function refuseOtherMethods(app: FastifyInstance, url: string, allowed: readonly string[]): void {
+function rejectOtherMethods(app: FastifyInstance, url: string, allowed: readonly string[]): void {
   const method = ['GET', 'PUT', 'POST', 'PATCH', 'DELETE', 'OPTIONS', 'TRACE', 'QUERY'].filter(
-    (one) => !allowed.includes(one),
+    (candidate) => !allowed.includes(candidate),
   )
-  const refuse = (request: FastifyRequest, reply: FastifyReply): never => {
+  const reject = (request: FastifyRequest, reply: FastifyReply): never => {
     reply.header('allow', allowed.join(', '))
     throw new SkeinError('wrong_method', `${url} takes ${allowed.join(' or ')}, and not ${request.method}`)
   }
-  // Before a body is read.
-  app.route({ method, url, onRequest: async (request, reply) => refuse(request, reply), handler: refuse })
+  // Reject in `onRequest`, before the body is read.
+  app.route({ method, url, onRequest: async (request, reply) => reject(request, reply), handler: reject })
 }
 
-const atAdminSocket = trusted('socket')
-/** The caller of an open route. It has no rights. */
-const nobody: Caller = { id: 'nobody', agent: undefined, grants: [] }
+const adminSocketCaller = trustedCaller('socket')
+/** The caller of an open route. It has no permissions. */
+const anonymous: Caller = { id: 'nobody', agent: undefined, grants: [] }
 
-function allow(reply: FastifyReply, origin: string): void {
+function setCorsHeaders(reply: FastifyReply, origin: string): void {
   reply.header('access-control-allow-origin', origin)
   reply.header('vary', 'origin')
   reply.header('access-control-expose-headers', 'etag, retry-after, mcp-session-id')
 }
 
-/** Headers that pages may send beside those with an argument. The last ones are of MCP. */
+/** Headers that web pages may send, in addition to those that carry an argument. */
 const plainHeaders = [
   'Authorization',
   'Content-Type',
@@ -324,8 +335,8 @@ function preflight(reply: FastifyReply): FastifyReply {
     .send()
 }
 
-/** The body without its compression. It is inflated when it is its caller's turn, so there is one such text at a time. */
-function inflated(bytes: Buffer, encoding: string = 'identity'): Buffer {
+/** Decompresses a body. This runs during the caller's turn, so only one decompressed body exists at a time. */
+function decompress(bytes: Buffer, encoding: string = 'identity'): Buffer {
   if (encoding === 'identity') return bytes
   if (encoding !== 'gzip') {
     throw new SkeinError('unsupported_media', `the body is compressed with ${encoding}: use gzip, or send it as it is`)
@@ -333,8 +344,8 @@ function inflated(bytes: Buffer, encoding: string = 'identity'): Buffer {
   try {
     return gunzipSync(bytes, { maxOutputLength: limits.httpBodyBytes })
   } catch (error) {
-    const isLong = (error as NodeJS.ErrnoException).code === 'ERR_BUFFER_TOO_LARGE'
-    if (!isLong) throw new SkeinError('invalid_argument', 'the body is not gzip, unlike its content-encoding')
+    const isTooLarge = (error as NodeJS.ErrnoException).code === 'ERR_BUFFER_TOO_LARGE'
+    if (!isTooLarge) throw new SkeinError('invalid_argument', 'the body is not gzip, unlike its content-encoding')
     throw new SkeinError('too_large', `the body has more than ${limits.httpBodyBytes} bytes when it is inflated`)
   }
 }
@@ -350,30 +361,33 @@ const frameworkCodes: Readonly<Record<string, ErrorCode>> = {
   FST_ERR_MAX_PARAM_LENGTH_EXCEEDED: 'invalid_key',
 }
 
-/** The error for a request that Node's HTTP parser refused; undefined if the client merely disconnected. */
-function unreadability(error: NodeJS.ErrnoException): SkeinError | undefined {
+/** Maps an error from Node's HTTP parser to a `SkeinError`. Returns undefined if the client merely disconnected. */
+function toClientError(error: NodeJS.ErrnoException): SkeinError | undefined {
   if (error.code === 'ECONNRESET') return undefined
-  const isLong = error.code === 'HPE_HEADER_OVERFLOW'
-  const late = error.code === 'ERR_HTTP_REQUEST_TIMEOUT'
-  const what = isLong ? `headers are over ${limits.httpHeaderBytes} bytes` : 'that is not HTTP'
-  return new SkeinError(isLong ? 'too_large' : 'invalid_argument', late ? 'the request came too slowly' : what)
+  const isTooLarge = error.code === 'HPE_HEADER_OVERFLOW'
+  const isTimeout = error.code === 'ERR_HTTP_REQUEST_TIMEOUT'
+  const message = isTooLarge ? `headers are over ${limits.httpHeaderBytes} bytes` : 'that is not HTTP'
+  return new SkeinError(
+    isTooLarge ? 'too_large' : 'invalid_argument',
+    isTimeout ? 'the request came too slowly' : message,
+  )
 }
 
 function problemFor(error: unknown): ReturnType<typeof problemOf> {
   if (error instanceof SkeinError) return problemOf(error)
   const { code = '', message, statusCode } = error as Partial<FastifyError>
-  const known =
+  const mappedCode =
     frameworkCodes[code] ?? (error instanceof SyntaxError || statusCode === 400 ? 'invalid_argument' : undefined)
-  return problemOf(known === undefined ? error : new SkeinError(known, message ?? known))
+  return problemOf(mappedCode === undefined ? error : new SkeinError(mappedCode, message ?? mappedCode))
 }
 
-function send(reply: FastifyReply, told: ReturnType<typeof problemOf>): FastifyReply {
-  const retryMs = told.details?.['retryAfterMs']
+function send(reply: FastifyReply, problem: ReturnType<typeof problemOf>): FastifyReply {
+  const retryMs = problem.details?.['retryAfterMs']
   if (typeof retryMs === 'number') reply.header('retry-after', String(Math.max(1, Math.ceil(retryMs / 1000))))
-  if (told.status === 401) reply.header('www-authenticate', 'Bearer')
+  if (problem.status === 401) reply.header('www-authenticate', 'Bearer')
   return reply
-    .code(told.status)
+    .code(problem.status)
     .header('content-type', 'application/problem+json; charset=utf-8')
     .serializer((body: unknown) => JSON.stringify(body))
-    .send(told)
+    .send(problem)
 }

@@ -11,7 +11,7 @@ interface File {
   readonly plain: Buffer
 }
 
-const medias: Readonly<Record<string, string>> = {
+const mediaTypes: Readonly<Record<string, string>> = {
   html: 'text/html; charset=utf-8',
   js: 'text/javascript; charset=utf-8',
   css: 'text/css; charset=utf-8',
@@ -47,8 +47,8 @@ export function serveConsole(app: FastifyInstance): void {
     if (file === undefined) throw new SkeinError('not_found', `the console has no file ${JSON.stringify(name)}`)
     const isZipped = /\bgzip\b/.test(String(request.headers['accept-encoding']))
     // The names of all other files change with their content.
-    const age = name === 'index.html' ? 'no-cache' : 'public, max-age=31536000, immutable'
-    reply.headers({ ...headers, 'content-type': file.media, 'cache-control': age })
+    const cacheControl = name === 'index.html' ? 'no-cache' : 'public, max-age=31536000, immutable'
+    reply.headers({ ...headers, 'content-type': file.media, 'cache-control': cacheControl })
     if (isZipped) reply.header('content-encoding', 'gzip')
     return reply.send(isZipped ? file.zipped : file.plain)
   }
@@ -60,23 +60,23 @@ export function serveConsole(app: FastifyInstance): void {
 }
 
 async function load(): Promise<ReadonlyMap<string, File>> {
-  const texts = import.meta.url.endsWith('.ts') ? await bundled() : await built()
+  const texts = import.meta.url.endsWith('.ts') ? await bundleFromSources() : await readBuiltFiles()
   return new Map(
     Array.from(texts, ([name, text]) => {
       const plain = Buffer.from(text)
-      const media = medias[name.slice(name.lastIndexOf('.') + 1)] ?? 'application/octet-stream'
+      const media = mediaTypes[name.slice(name.lastIndexOf('.') + 1)] ?? 'application/octet-stream'
       return [name, { media, plain, zipped: gzipSync(plain, { level: 9 }) }]
     }),
   )
 }
 
-async function built(): Promise<(readonly [string, string])[]> {
+async function readBuiltFiles(): Promise<(readonly [string, string])[]> {
   const names = await readdir(consoleFolder)
   return Promise.all(names.map(async (name) => [name, await readFile(new URL(name, consoleFolder), 'utf8')] as const))
 }
 
-/** In a checkout, from the sources. The bundler is not part of the package. */
-async function bundled(): Promise<ReadonlyMap<string, string>> {
+/** Bundles the console from its sources, in a checkout. The bundler is not part of the published package. */
+async function bundleFromSources(): Promise<ReadonlyMap<string, string>> {
   const bundler = new URL('../../../scripts/build/console.mjs', import.meta.url).href
   const { bundle } = (await import(bundler)) as { readonly bundle: () => Promise<ReadonlyMap<string, string>> }
   return bundle()

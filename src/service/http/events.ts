@@ -1,16 +1,17 @@
 /**
- * Changes as server-sent events. The id of an event is its watch token, so a client that reconnects with Last-Event-ID
- * resumes after that event. If a reader is slow, changes gather in the node's bounded queue, and a `gap` reports those
- * that the queue drops. A reader that takes nothing for too long is cut off; it can reconnect with its last token.
+ * Streams changes as server-sent events. The id of an event is its watch token, so a client that reconnects with
+ * Last-Event-ID resumes after that event. If a reader is slow, changes accumulate in the node's bounded queue, and a
+ * `gap` reports any that the queue drops. A reader that stalls for too long is disconnected, and can reconnect with its
+ * last token.
  */
 import { once } from 'node:events'
 import type { ServerResponse } from 'node:http'
 import type { FastifyReply } from 'fastify'
 import type { Caller } from '../access-rights.ts'
-import type { Places } from '../shares.ts'
+import type { Slots } from '../shares.ts'
 
 /** A single server-sent event. */
-export interface ServerSent {
+export interface ServerSentEvent {
   /** Without a name, the event only updates the client's token. */
   readonly name?: string
   /** The token from which a client can resume, if there is one. */
@@ -21,7 +22,7 @@ export interface ServerSent {
 export interface EventTiming {
   /** After this long without output, a comment line shows that the connection is alive. */
   readonly heartbeatMs: number
-  /** How long a reader may take nothing before it is cut off. */
+  /** How long a reader may stall before it is disconnected. */
   readonly stalledMs: number
 }
 
@@ -29,7 +30,7 @@ export interface EventTiming {
 interface Listener {
   readonly caller: Caller
   readonly reply: FastifyReply
-  /** Throws once the caller is no longer allowed. */
+  /** Throws once the caller is no longer authorized. */
   readonly recheck: () => void
 }
 
@@ -37,18 +38,21 @@ export class EventStreams {
   readonly #timing: EventTiming
   readonly #open = new Set<AbortController>()
   readonly #streams = new Set<Promise<void>>()
-  readonly #places: Places
+  readonly #slots: Slots
 
-  constructor(timing: EventTiming, places: Places) {
+  constructor(timing: EventTiming, slots: Slots) {
     this.#timing = timing
-    this.#places = places
+    this.#slots = slots
   }
 
   /** Starts the stream. Errors are thrown before the reply is taken over; later ones end the stream. */
-  send({ caller, reply, recheck }: Listener, open: (signal: AbortSignal) => AsyncIterable<ServerSent>): FastifyReply {
+  send(
+    { caller, reply, recheck }: Listener,
+    open: (signal: AbortSignal) => AsyncIterable<ServerSentEvent>,
+  ): FastifyReply {
     const stop = new AbortController()
-    const release = this.#places.take(caller.id, () => reply.raw.destroy())
-    let events: AsyncIterable<ServerSent>
+    const release = this.#slots.take(caller.id, () => reply.raw.destroy())
+    let events: AsyncIterable<ServerSentEvent>
     try {
       events = open(stop.signal)
     } catch (error) {
@@ -84,7 +88,7 @@ export class EventStreams {
 
   async #run(
     out: ServerResponse,
-    events: AsyncIterable<ServerSent>,
+    events: AsyncIterable<ServerSentEvent>,
     stop: AbortController,
     recheck: () => void,
   ): Promise<void> {
@@ -105,9 +109,9 @@ export class EventStreams {
     try {
       for await (const event of events) {
         isIdle = false
-        if (!out.write(framed(event)) && !(await drained(out, stop, stalledMs))) return
+        if (!out.write(formatEvent(event)) && !(await drained(out, stop, stalledMs))) return
       }
-      if (!out.destroyed) out.end(framed({ name: 'end', data: { kind: 'end', reason: this.#reason } }))
+      if (!out.destroyed) out.end(formatEvent({ name: 'end', data: { kind: 'end', reason: this.#reason } }))
     } finally {
       clearInterval(heartbeat)
     }
@@ -123,16 +127,16 @@ export class EventStreams {
   }
 }
 
-function framed({ name, id, data }: ServerSent): string {
-  const told = name === undefined ? '' : `event: ${name}\ndata: ${JSON.stringify(data)}\n`
-  return `${id === undefined ? '' : `id: ${id}\n`}${told}\n`
+function formatEvent({ name, id, data }: ServerSentEvent): string {
+  const fields = name === undefined ? '' : `event: ${name}\ndata: ${JSON.stringify(data)}\n`
+  return `${id === undefined ? '' : `id: ${id}\n`}${fields}\n`
 }
 
 /** Waits until the data was read or the server closes. False if the reader disconnected or took too long. */
 async function drained(out: ServerResponse, { signal }: AbortController, stalledMs: number): Promise<boolean> {
-  const late = AbortSignal.timeout(stalledMs)
+  const timeout = AbortSignal.timeout(stalledMs)
   try {
-    await once(out, 'drain', { signal: AbortSignal.any([signal, late]) })
+    await once(out, 'drain', { signal: AbortSignal.any([signal, timeout]) })
   } catch {
     if (!signal.aborted) out.destroy()
   }

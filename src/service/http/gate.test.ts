@@ -6,7 +6,7 @@ import { expect, test, vi } from 'vitest'
 import { limits } from '../../base/limits.ts'
 import { openNode } from '../../node/open/open.ts'
 import { TokenStore } from '../tokens.ts'
-import { createHttp, type RefusedRequest } from './http.ts'
+import { createHttp, type RejectedRequest } from './http.ts'
 import { askerOf, served, temporary } from '../../../test/support/service/http/server.test-kit.ts'
 import { StreamClient } from '../../../test/support/service/http/stream.test-kit.ts'
 
@@ -341,7 +341,7 @@ test('refusals before a route is reached are counted by place and code', async (
   const tokens = new TokenStore(folder.path('tokens.json'))
   const { token } = tokens.create({ agent: 'a', grants: [{ space: 's', rights: ['read'] }] })
   const counts = new Map<string, number>()
-  const refused = ({ at, code }: RefusedRequest): void =>
+  const refused = ({ at, code }: RejectedRequest): void =>
     void counts.set(`${at} ${code}`, 1 + (counts.get(`${at} ${code}`) ?? 0))
   using made = vi.spyOn(http, 'createServer')
   await using it = await served(await memory(), { tokens, refused })

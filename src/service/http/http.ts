@@ -1,7 +1,7 @@
 /**
- * The local HTTP API of a node: a route table behind a gate. It listens on a loopback port, and on a socket in the data
- * directory whose file permissions decide who has full rights. This file holds no data logic; that belongs to the
- * service.
+ * The local HTTP API of a node: a route table behind admission control. It listens on a loopback port, and on a socket
+ * in the data directory whose file permissions decide who has full access. Data logic belongs to the service, not to
+ * this file.
  */
 import { isLoopback } from '../../base/loopback.ts'
 import { chmod, rm } from 'node:fs/promises'
@@ -18,13 +18,13 @@ import { serveAgents } from './agent-sockets.ts'
 import { createApp } from './app.ts'
 import { Connections } from './connections.ts'
 import { EventStreams } from './events.ts'
-import { Gate } from './gate.ts'
+import { RequestAdmission } from './gate.ts'
 import { Idempotency } from '../idempotency.ts'
 import { problemOf } from '../problem.ts'
-import { listen, stopped, type Tls } from './servers.ts'
+import { listen, closeServer, type Tls } from './servers.ts'
 import { Service, type Deadlines } from '../service.ts'
 import { Sessions } from '../sessions.ts'
-import { AllPlaces } from '../shares.ts'
+import { ServerSlots } from '../shares.ts'
 import { Streams } from './stream.ts'
 
 export interface HttpOptions {
@@ -33,17 +33,19 @@ export interface HttpOptions {
   readonly host?: string
   /** 0 picks a free port. False opens no port, only the socket. */
   readonly port?: number | false
-  /** With it the port speaks HTTPS. It is read for each new connection, so a certificate can be renewed. */
+  /**
+   * Enables HTTPS on the port. It is read for each new connection, so the certificate can be renewed without a restart.
+   */
   readonly tls?: Tls
-  /** A socket in the data directory. Every process that may open the file has full rights. */
+  /** A socket in the data directory. Every process that can open the file has all permissions. */
   readonly socketPath?: string
-  /** Without a token store, every process on this host has full rights. */
+  /** Without a token store, every process on this host has all permissions. */
   readonly tokens?: TokenStore
   /** Further host names that requests may use, besides those of loopback and `host`. */
   readonly names?: readonly string[]
   /** Origins of web pages that may send requests, such as `https://ops.example`. */
   readonly origins?: readonly string[]
-  /** False serves no web console at `/`. */
+  /** Set to false to disable the web console at `/`. */
   readonly hasConsole?: boolean
   /** Returns the body of `/metrics`. */
   readonly metrics?: () => string | Promise<string>
@@ -51,26 +53,26 @@ export interface HttpOptions {
   readonly backedUp?: () => void
   readonly deadlines?: () => Deadlines
   /** Called after each response. */
-  readonly answered?: (answer: AnsweredRequest) => void
+  readonly answered?: (answer: CompletedRequest) => void
   /** Called with the caller of each admitted request, or of each batch of requests on a stream. */
   readonly asked?: (caller: Caller, requests: number) => void
-  /** Called for each refusal that `answered` does not report. */
-  readonly refused?: (refusal: RefusedRequest) => void
+  /** Called for each rejection that `answered` does not report. */
+  readonly refused?: (refusal: RejectedRequest) => void
   /** A pino logger or a compatible one. Without it nothing is logged. */
   readonly logger?: FastifyBaseLogger
-  /** Makes the server that answers a client of MCP. For tests of the protocol, which need tools of their own. */
+  /** Creates the server for an MCP client. Protocol tests override it to supply their own tools. */
   readonly mcpServer?: typeof mcpServer
   /** The rate limit of each agent token. */
   readonly requestsPerSecond?: number
   readonly heartbeatMs?: number
-  /** A connection with unsent data is closed when its reader takes nothing for this long. */
+  /** A connection with unsent data is closed when its reader stalls for this long. */
   readonly stalledMs?: number
   /** How long open requests may take to finish when the server closes. */
   readonly graceMs?: number
 }
 
 /** A request and its response, for metrics. */
-export interface AnsweredRequest {
+export interface CompletedRequest {
   readonly method: string
   /** The path pattern of the route, with parameter names instead of values; `none` if no route matched. */
   readonly route: string
@@ -79,14 +81,14 @@ export interface AnsweredRequest {
   readonly seconds: number | undefined
 }
 
-export interface RefusedRequest {
-  /** A connection over the limit, an unreadable request, a refused upgrade, or a failed request on an open stream. */
+export interface RejectedRequest {
+  /** A connection over the limit, an unparsable request, a rejected upgrade, or a failed request on an open stream. */
   readonly at: 'connection' | 'request' | 'upgrade' | 'stream'
-  /** The code of the problem. A connection over the limit is closed without an answer, and counts as `rate_limited`. */
+  /** The error code. A connection over the limit is closed without a response, and counts as `rate_limited`. */
   readonly code: string
 }
 
-interface Holding {
+interface ResourceUsage {
   /** `answers` are the responses kept for Idempotency-Keys. */
   readonly what: 'connections' | 'streams' | 'watches' | 'answers'
   /** The caller's id. Without tokens, the name of the agent may follow it. */
@@ -101,15 +103,18 @@ export interface HttpServer extends AsyncDisposable {
   readonly port: number
   readonly socketPath: string | undefined
   /** How much of each shared resource every caller holds. */
-  held(): readonly Holding[]
-  /** For how long nobody has been connected. */
+  held(): readonly ResourceUsage[]
+  /** How long the server has had no connections. */
   idleMs(): number
   /** For other parts of this process. */
   readonly service: Service
-  /** True if no token is required, so that every process on this host has all rights. Worth a warning at start. */
+  /**
+   * True if no token is required, so that every process on this host has all permissions. This deserves a warning at
+   * startup.
+   */
   readonly isOpen: boolean
   /**
-   * Refuses new requests, ends streams with a final event, and aborts requests that wait for other nodes or for a task.
+   * Rejects new requests, ends streams with a final event, and aborts requests that wait for other nodes or for a task.
    * Other open requests have `graceMs` to finish. The node stays open.
    */
   close(): Promise<void>
@@ -131,7 +136,7 @@ export async function createHttp(options: HttpOptions): Promise<HttpServer> {
   if (port === false && socketPath === undefined) {
     throw new SkeinError('invalid_argument', 'a server without a port needs a socket', { argument: 'socketPath' })
   }
-  const gate = new Gate({
+  const gate = new RequestAdmission({
     names: [host, ...(options.names ?? [])],
     origins: options.origins ?? [],
     tokens,
@@ -151,7 +156,7 @@ export async function createHttp(options: HttpOptions): Promise<HttpServer> {
     stalledMs: options.stalledMs ?? stalledMs,
   }
   const graceMs = options.graceMs ?? defaultGraceMs
-  const places = new AllPlaces()
+  const places = new ServerSlots()
   const events = new EventStreams(timing, places.streams)
   const sessions = await Sessions.open(node)
   const refused = (error: unknown): void => {
@@ -164,7 +169,7 @@ export async function createHttp(options: HttpOptions): Promise<HttpServer> {
   const parts = { service, gate, connections, places, events, streams }
   const { app, servers, enter } = await createApp(parts, options, timing.stalledMs)
   const { port: main, socket: admin } = servers
-  /** A named pipe of Windows has none. */
+  /** A named pipe on Windows has no file. */
   const hasFile = process.platform !== 'win32'
   let closeAgents = (): Promise<unknown> => Promise.resolve()
   try {
@@ -185,20 +190,20 @@ export async function createHttp(options: HttpOptions): Promise<HttpServer> {
     throw new SkeinError('listen_failed', `cannot listen on ${where}`, { host, port }, error)
   }
   let connected = 0
-  let leftMs = performance.now()
+  let lastDisconnectMs = performance.now()
   for (const server of [main, admin]) {
     server.on('connection', (socket) => {
       connected++
       socket.once('close', () => {
         connected--
-        leftMs = performance.now()
+        lastDisconnectMs = performance.now()
       })
     })
   }
 
   let closing: Promise<void> | undefined
   const close = async (): Promise<void> => {
-    const ended = Promise.all([stopped(main), stopped(admin), closeAgents()])
+    const ended = Promise.all([closeServer(main), closeServer(admin), closeAgents()])
     service.close()
     await Promise.all([events.close(), streams.close(graceMs)])
     // Without this, a connection would stay idle after its last response until the client closes it.
@@ -206,18 +211,18 @@ export async function createHttp(options: HttpOptions): Promise<HttpServer> {
       main.closeIdleConnections()
       admin.closeIdleConnections()
     }, sweepMs)
-    const late = setTimeout(() => {
+    const graceTimer = setTimeout(() => {
       main.closeAllConnections()
       admin.closeAllConnections()
     }, graceMs)
     await ended
-    clearTimeout(late)
+    clearTimeout(graceTimer)
     clearInterval(sweep)
     await app.close()
     if (socketPath !== undefined && hasFile) await rm(socketPath, { force: true })
   }
   return {
-    ...placeOf(main.address() as AddressInfo | null, socketPath, options.tls === undefined ? 'http' : 'https'),
+    ...addressOf(main.address() as AddressInfo | null, socketPath, options.tls === undefined ? 'http' : 'https'),
     socketPath,
     isOpen: tokens?.everMade !== true,
     held: () =>
@@ -229,14 +234,14 @@ export async function createHttp(options: HttpOptions): Promise<HttpServer> {
           ['answers', idempotency.sizes()],
         ] as const
       ).flatMap(([what, sizes]) => [...sizes].map(([caller, count]) => ({ what, caller, count }))),
-    idleMs: () => (connected > 0 ? 0 : performance.now() - leftMs),
+    idleMs: () => (connected > 0 ? 0 : performance.now() - lastDisconnectMs),
     service,
     close: () => (closing ??= close()),
     [Symbol.asyncDispose]: () => (closing ??= close()),
   }
 }
 
-function placeOf(
+function addressOf(
   bound: AddressInfo | null,
   socketPath: string | undefined,
   scheme: 'http' | 'https',

@@ -1,7 +1,7 @@
 /** Builds the OpenAPI document from the routes. The server checks requests with the same schemas. */
 import type { ErrorCode } from '../../base/errors.ts'
 import { problem, statusOf } from '../problem.ts'
-import { methodOf, routePath, placesOf } from './request.ts'
+import { methodOf, routePath, argumentLocations } from './request.ts'
 import type { Route } from './route.ts'
 import { types } from '../../crdt/types/all-types.ts'
 import { limits } from '../../base/limits.ts'
@@ -52,63 +52,68 @@ export function openApi(routes: readonly Route[], version: string): Readonly<Rec
   }
 }
 
-/** Schemas with names, after which generated clients name their types. */
+/** Named schemas, from which generated clients derive their type names. */
 class Components {
   readonly schemas: Record<string, Schema> = {}
 
-  /** A `title` in the schema goes before the name. Schemas inside it that have one become components too. */
-  named(given: string, schema: Schema, isRequest = false): Schema {
-    const { title: name = given } = schema as { readonly title?: string }
-    this.schemas[name] ??= this.#inside(schema, isRequest) as Schema
+  /**
+   * Registers a schema. Its `title` takes precedence over `defaultName`. Nested schemas with a title become components
+   * too.
+   */
+  named(defaultName: string, schema: Schema, isRequest = false): Schema {
+    const { title: name = defaultName } = schema as { readonly title?: string }
+    this.schemas[name] ??= this.#convertChildren(schema, isRequest) as Schema
     return { $ref: `#/components/schemas/${name}` }
   }
 
-  #inside(schema: unknown, isRequest: boolean): unknown {
-    if (Array.isArray(schema)) return schema.map((one) => this.#of(one, isRequest))
+  #convertChildren(schema: unknown, isRequest: boolean): unknown {
+    if (Array.isArray(schema)) return schema.map((item) => this.#convert(item, isRequest))
     if (typeof schema !== 'object' || schema === null) return schema
     const parts = Object.entries(schema).map(([keyword, part]) => {
-      const inside = this.#of(part, isRequest)
+      const converted = this.#convert(part, isRequest)
       return [
         keyword,
-        isRequest && isText(part) ? { ...checkedNames[keyword], ...(inside as object) } : inside,
+        isRequest && isFreeString(part) ? { ...constraintsByName[keyword], ...(converted as object) } : converted,
       ] as const
     })
-    return { ...(isWhole(schema as Schema) && exact), ...Object.fromEntries(parts) }
+    return { ...(isInteger(schema as Schema) && safeInteger), ...Object.fromEntries(parts) }
   }
 
-  #of(part: unknown, isRequest: boolean): unknown {
+  #convert(part: unknown, isRequest: boolean): unknown {
     const { title } = (part ?? {}) as { readonly title?: unknown }
-    return typeof title === 'string' ? this.named(title, part as Schema, isRequest) : this.#inside(part, isRequest)
+    return typeof title === 'string'
+      ? this.named(title, part as Schema, isRequest)
+      : this.#convertChildren(part, isRequest)
   }
 }
 
-const some = { minLength: 1 }
-/** What the server checks wherever an argument has one of these names. */
-const checkedNames: Readonly<Record<string, Schema>> = {
-  space: { ...some, maxLength: limits.spaceNameBytes },
-  key: { ...some, maxLength: limits.keyBytes },
-  agent: { ...some, maxLength: limits.agentBytes },
-  reason: { ...some, maxLength: limits.reasonBytes },
+const nonEmpty = { minLength: 1 }
+/** Constraints that the server enforces on every argument with one of these names. */
+const constraintsByName: Readonly<Record<string, Schema>> = {
+  space: { ...nonEmpty, maxLength: limits.spaceNameBytes },
+  key: { ...nonEmpty, maxLength: limits.keyBytes },
+  agent: { ...nonEmpty, maxLength: limits.agentBytes },
+  reason: { ...nonEmpty, maxLength: limits.reasonBytes },
   node: { pattern: '^[0-9a-f]{16}$' },
-  op: some,
-  budget: { ...some, maxLength: limits.keyBytes },
+  op: nonEmpty,
+  budget: { ...nonEmpty, maxLength: limits.keyBytes },
   type: { enum: types.map(({ name }) => name) },
 }
 /** Headers hold ASCII. Other characters are percent-encoded UTF-8. */
-const encoded = {
+const percentEncoded = {
   pattern: '^([!-$&-~]|%[2-7][0-9A-F]|%(C[2-9A-F]|D[0-9A-F]|E[1-9A-C]%[89AB][0-9A-F])%[89AB][0-9A-F])*$',
 }
 
-/** Of any characters. */
-function isText(schema: unknown): boolean {
+/** Reports whether a schema describes a free-form string rather than an enum. */
+function isFreeString(schema: unknown): boolean {
   const { type, enum: names } = (schema ?? {}) as Schema
   return type === 'string' && names === undefined
 }
-const isWhole = (schema: Schema): boolean => schema['type'] === 'integer'
-/** Larger numbers are not exact in JSON, and are refused. */
-const exact = { format: 'int64', minimum: Number.MIN_SAFE_INTEGER, maximum: Number.MAX_SAFE_INTEGER }
+const isInteger = (schema: Schema): boolean => schema['type'] === 'integer'
+/** Larger integers are not exact in JSON, and are rejected. */
+const safeInteger = { format: 'int64', minimum: Number.MIN_SAFE_INTEGER, maximum: Number.MAX_SAFE_INTEGER }
 
-/** Such as `getHealthz` for `GET /healthz`, if a route has no name. */
+/** Returns the route's name, or derives one such as `getHealthz` for `GET /healthz`. */
 function nameOf(route: Route): string {
   const words =
     route.http
@@ -137,29 +142,29 @@ function operationOf(route: Route, components: Components): Readonly<Record<stri
     responses[status] = { description: meaning, ...(status !== '304' && { content }) }
   }
   for (const [status, codes] of codesOf(route)) {
-    const known = responses[status]
+    const existing = responses[status]
     const names = codes.map((code) => `\`${code}\``).join(', ')
     responses[status] = {
-      description: known === undefined ? names : `${known.description} Or ${names}.`,
+      description: existing === undefined ? names : `${existing.description} Or ${names}.`,
       content: {
-        ...known?.content,
+        ...existing?.content,
         'application/problem+json': { schema: { $ref: '#/components/schemas/Problem' } },
       },
     }
   }
-  const places = placesOf(route)
+  const locations = argumentLocations(route)
   return {
     operationId: name,
     summary: says,
     security: open === true ? [] : [{ token: [] }, {}],
-    parameters: places
-      .filter((place) => place.in !== 'body')
+    parameters: locations
+      .filter((location) => location.in !== 'body')
       .map(({ in: where, argument, name, schema, isRequired: required }) => ({
         name,
         in: where,
         required,
         ...(schema['description'] !== undefined && { description: schema['description'] }),
-        schema: inUrl(argument, name, schema),
+        schema: parameterSchema(argument, name, schema),
       })),
     ...(route.body !== undefined && { requestBody: bodyOf(route, components) }),
     responses,
@@ -167,16 +172,19 @@ function operationOf(route: Route, components: Components): Readonly<Record<stri
 }
 
 function bodyOf(route: Route, components: Components): object {
-  const fields = placesOf(route).filter((place) => place.in === 'body')
-  const inBody = fields.map((one) => [one.isRequired ? one.name : `${one.name}?`, one.schema] as const)
-  const whole = { ...route.parameters, ...object(Object.fromEntries(inBody)) }
-  const schema = typeof route.body === 'string' ? fields[0]?.schema : whole
-  const named = components.named(`${capitalized(nameOf(route))}Body`, schema ?? {}, true)
-  return { required: fields.some(({ isRequired }) => isRequired), content: { 'application/json': { schema: named } } }
+  const fields = argumentLocations(route).filter((location) => location.in === 'body')
+  const inBody = fields.map((field) => [field.isRequired ? field.name : `${field.name}?`, field.schema] as const)
+  const objectSchema = { ...route.parameters, ...object(Object.fromEntries(inBody)) }
+  const schema = typeof route.body === 'string' ? fields[0]?.schema : objectSchema
+  const ref = components.named(`${capitalized(nameOf(route))}Body`, schema ?? {}, true)
+  return { required: fields.some(({ isRequired }) => isRequired), content: { 'application/json': { schema: ref } } }
 }
 
-/** Of an argument in the path, the query or a header. Numbers have digits only there. */
-function inUrl(argument: string, name: string, schema: Schema): Schema {
-  if (isWhole(schema)) return { ...exact, minimum: 0, ...schema }
-  return { ...(name.startsWith('Skein-') ? encoded : isText(schema) && checkedNames[argument]), ...schema }
+/** Returns the schema of an argument in the path, query or a header, where integers consist of digits only. */
+function parameterSchema(argument: string, name: string, schema: Schema): Schema {
+  if (isInteger(schema)) return { ...safeInteger, minimum: 0, ...schema }
+  return {
+    ...(name.startsWith('Skein-') ? percentEncoded : isFreeString(schema) && constraintsByName[argument]),
+    ...schema,
+  }
 }

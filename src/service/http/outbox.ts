@@ -1,12 +1,12 @@
-/** The output of a stream. Messages that are ready in the same turn share a frame. */
+/** The outgoing side of a stream. Messages that become ready in the same tick share a frame. */
 import type { WebSocket } from 'ws'
 import { limits } from '../../base/limits.ts'
-import type { CommonTurn } from '../../node/common-turn.ts'
+import type { FairScheduler } from '../../node/common-turn.ts'
 
 interface OutboxHost {
   /** The time for each frame is charged to the caller that caused it. */
-  readonly turn: CommonTurn
-  /** A reader that takes nothing for so long is disconnected. */
+  readonly turn: FairScheduler
+  /** A reader that stalls for this long is disconnected. */
   readonly stalledMs: number
   /** Called before a frame is built. */
   fill(): void
@@ -15,7 +15,7 @@ interface OutboxHost {
 export class Outbox {
   readonly #socket: WebSocket
   readonly #host: OutboxHost
-  #isPlanned = false
+  #isScheduled = false
   /** Messages for the next frame. */
   #messages: string[] = []
   /** Characters in `#messages`, including commas. */
@@ -23,7 +23,7 @@ export class Outbox {
   #drained: PromiseWithResolvers<void> | undefined = undefined
   #stalled: NodeJS.Timeout | undefined = undefined
   #isClosing = false
-  #isOver = false
+  #isEnded = false
 
   constructor(socket: WebSocket, host: OutboxHost) {
     this.#socket = socket
@@ -35,24 +35,24 @@ export class Outbox {
   }
 
   push(text: string): void {
-    if (this.#isOver) return
+    if (this.#isEnded) return
     this.plan()
     this.#messages.push(text)
     this.#length += text.length + 1
   }
 
-  /** Makes sure that a frame is built at the end of this turn. */
+  /** Schedules a flush at the end of this tick. */
   plan(): void {
-    if (this.#isPlanned) return
-    this.#isPlanned = true
+    if (this.#isScheduled) return
+    this.#isScheduled = true
     this.#host.turn.afterwards(() => this.flush())
   }
 
   /** Sends the gathered messages as one frame, or as several if they are too large for one. */
   flush(): void {
-    if (this.#isOver) return
+    if (this.#isEnded) return
     this.#host.fill()
-    this.#isPlanned = false
+    this.#isScheduled = false
     const messages = this.#messages
     this.#messages = []
     this.#length = 0
@@ -79,7 +79,10 @@ export class Outbox {
     return this.isFull && !this.#isClosing
   }
 
-  /** Resolves when there is room. Check `mustWait` again then: many answers and watches compete for the same room. */
+  /**
+   * Resolves when the buffer has capacity. Check `mustWait` again afterwards, because many responses and watches
+   * compete for it.
+   */
   drained(): Promise<void> {
     this.waitForReader()
     return (this.#drained ??= Promise.withResolvers<void>()).promise
@@ -89,16 +92,16 @@ export class Outbox {
     this.#stalled ??= setTimeout(() => this.#socket.terminate(), this.#host.stalledMs)
   }
 
-  /** Everything that waits for room is sent now. */
+  /** Releases everything that is waiting for buffer capacity, so that it is sent now. */
   close(): void {
     this.#isClosing = true
     this.#drained?.resolve()
   }
 
-  /** The connection has ended. */
+  /** Discards pending output after the connection has ended. */
   end(): void {
     this.close()
-    this.#isOver = true
+    this.#isEnded = true
     clearTimeout(this.#stalled)
     this.#messages = []
     this.#length = 0

@@ -1,11 +1,11 @@
-/** Where HTTP requests carry the arguments of an operation, and how its answer becomes a response. */
+/** Maps HTTP requests to the arguments of an operation, and its result to an HTTP response. */
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { SkeinError } from '../../base/errors.ts'
-import type { Described } from '../operation.ts'
+import type { EndpointSpec } from '../operation.ts'
 import { invalid, type Schema } from '../../base/schema.ts'
 import { etagOf } from '../version.ts'
 
-/** Arguments that have a header, with its name. */
+/** Header names of the arguments that are passed in headers. */
 export const headers: Readonly<Record<string, string>> = {
   agent: 'Skein-Agent',
   reason: 'Skein-Reason',
@@ -15,8 +15,8 @@ export const headers: Readonly<Record<string, string>> = {
   lastEventId: 'Last-Event-ID',
 }
 
-/** The place of one argument in a request. */
-interface Place {
+/** The location of one argument in a request. */
+interface ArgumentLocation {
   readonly argument: string
   readonly in: 'path' | 'query' | 'header' | 'body'
   readonly name: string
@@ -24,55 +24,58 @@ interface Place {
   readonly isRequired: boolean
 }
 
-export function methodOf({ http = '' }: Described): 'GET' | 'PUT' | 'POST' | 'DELETE' {
+export function methodOf({ http = '' }: EndpointSpec): 'GET' | 'PUT' | 'POST' | 'DELETE' {
   return http.slice(0, http.indexOf(' ')) as 'GET'
 }
 
-export function routePath({ http = '' }: Described): string {
+export function routePath({ http = '' }: EndpointSpec): string {
   return http.slice(http.indexOf(' ') + 1)
 }
 
-/** Without the arguments that are fields of a body: see `bodyOf`. */
-export function placesOf(route: Described): Place[] {
+/** Returns where each argument of a route is passed. The schema of the body as a whole is built by `bodyOf`. */
+export function argumentLocations(route: EndpointSpec): ArgumentLocation[] {
   const { properties, required } = route.parameters as unknown as {
     readonly properties: Readonly<Record<string, Schema>>
     readonly required: readonly string[]
   }
   const { names = {}, body = [] } = route
-  return Object.entries(properties).flatMap(([argument, schema]): Place[] => {
+  return Object.entries(properties).flatMap(([argument, schema]): ArgumentLocation[] => {
     // Only streams have sessions.
     if (argument === 'once') return []
-    const place = (where: Place['in'], name: string): Place => {
+    const locate = (where: ArgumentLocation['in'], name: string): ArgumentLocation => {
       return { argument, in: where, name, schema, isRequired: required.includes(argument) }
     }
     const name = names[argument] ?? (argument === 'timeoutMs' ? 'timeout' : argument)
-    if (routePath(route).includes(`{${name}}`)) return [place('path', name)]
-    const inBody = [body].flat().includes(argument) ? [place('body', argument)] : []
+    if (routePath(route).includes(`{${name}}`)) return [locate('path', name)]
+    const inBody = [body].flat().includes(argument) ? [locate('body', argument)] : []
     const header = headers[argument]
-    if (header !== undefined) return [place('header', header), ...inBody]
-    return inBody.length > 0 ? inBody : [place('query', name)]
+    if (header !== undefined) return [locate('header', header), ...inBody]
+    return inBody.length > 0 ? inBody : [locate('query', name)]
   })
 }
 
 /** Returns a function that collects the arguments of a request. They are not checked yet. */
-export function argumentReader(route: Described): (request: FastifyRequest) => Readonly<Record<string, unknown>> {
-  const places = placesOf(route)
-  const inPath = places.filter((place) => place.in === 'path')
-  const inHeaders = places.filter((place) => place.in === 'header')
-  const inQuery = new Map(places.filter((place) => place.in === 'query').map((place) => [place.name, place]))
-  const inBody = new Set(places.filter((place) => place.in === 'body').map(({ argument }) => argument))
+export function argumentReader(route: EndpointSpec): (request: FastifyRequest) => Readonly<Record<string, unknown>> {
+  const locations = argumentLocations(route)
+  const inPath = locations.filter((location) => location.in === 'path')
+  const inHeaders = locations.filter((location) => location.in === 'header')
+  const inQuery = new Map(
+    locations.filter((location) => location.in === 'query').map((location) => [location.name, location]),
+  )
+  const inBody = new Set(locations.filter((location) => location.in === 'body').map(({ argument }) => argument))
   const isUnconditional = methodOf(route) !== 'GET' && !inHeaders.some(({ argument }) => argument === 'ifMatch')
   return ({ params, query, body, raw }) => {
     const args: Record<string, unknown> = {}
     for (const { argument, name } of inPath) args[argument] = (params as Record<string, unknown>)[name]
     for (const name in query as object) {
-      const place = inQuery.get(name)
-      if (place === undefined) throw invalid(name, 'is not known here')
-      args[place.argument] = fromQuery((query as Record<string, unknown>)[name], place.schema)
+      const location = inQuery.get(name)
+      if (location === undefined) throw invalid(name, 'is not known here')
+      args[location.argument] = fromQuery((query as Record<string, unknown>)[name], location.schema)
     }
     for (const { argument, name } of inHeaders) {
       const value = raw.headers[name.toLowerCase()]
-      if (value !== undefined) args[argument] = name.startsWith('Skein-') ? decoded(value, name) || undefined : value
+      if (value !== undefined)
+        args[argument] = name.startsWith('Skein-') ? decodeHeader(value, name) || undefined : value
     }
     if (isUnconditional && (raw.headers['if-match'] ?? raw.headers['if-none-match']) !== undefined) {
       throw new SkeinError(
@@ -92,7 +95,10 @@ export function argumentReader(route: Described): (request: FastifyRequest) => R
   }
 }
 
-/** Returns the text itself if it has the wrong form. The check of the arguments reports it. */
+/**
+ * Coerces a query value to the schema's type. A malformed value is returned unchanged, for argument validation to
+ * report.
+ */
 function fromQuery(value: unknown, { type }: Schema): unknown {
   if (type === 'array') return Array.isArray(value) ? value : [value]
   if (typeof value !== 'string') return value
@@ -102,7 +108,7 @@ function fromQuery(value: unknown, { type }: Schema): unknown {
 }
 
 /** Header values are ASCII, but agent names may hold any character. So they are percent-encoded. */
-export function decoded(header: string | readonly string[], name: string): string {
+export function decodeHeader(header: string | readonly string[], name: string): string {
   // Node decodes bytes beyond ASCII as Latin-1, whatever their encoding was.
   if (typeof header === 'string' && /^[ -~]*$/.test(header)) {
     try {
@@ -114,7 +120,7 @@ export function decoded(header: string | readonly string[], name: string): strin
   throw invalid(name, 'must be percent-encoded UTF-8, once')
 }
 
-interface Answer {
+interface ResultFields {
   readonly version?: unknown
   readonly unchanged?: true
   readonly made?: boolean
@@ -123,12 +129,12 @@ interface Answer {
 }
 
 /** Sets status and ETag, and returns the body. */
-export function answerWith(reply: FastifyReply, answer: unknown): unknown {
-  const { version, unchanged, made, durable, reached } = answer as Answer
+export function toHttpResponse(reply: FastifyReply, result: unknown): unknown {
+  const { version, unchanged, made, durable, reached } = result as ResultFields
   // Only the version of an entry has a digest.
   if (typeof version === 'string' && version.includes('~')) reply.header('etag', etagOf(version))
   if (unchanged === true) return void reply.code(304)
   if (made === true) reply.code(201)
   else if (durable === false || reached?.met === false) reply.code(202)
-  return answer
+  return result
 }

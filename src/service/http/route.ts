@@ -1,41 +1,44 @@
-/** What HTTP serves: operations, and routes whose answer is not JSON or that need no token. */
+/** HTTP routes: operations, plus routes that do not return JSON or need no token. */
 import type { FastifyReply } from 'fastify'
 import { authorize } from '../access-rights.ts'
-import { carryOut, type OperationCall, type Described, type Operation } from '../operation.ts'
+import { executeOperation, type OperationCall, type EndpointSpec, type Operation } from '../operation.ts'
 import { check, type Schema } from '../../base/schema.ts'
 import type { EventStreams } from './events.ts'
-import { answerWith } from './request.ts'
+import { toHttpResponse } from './request.ts'
 
 export interface HttpCall extends OperationCall {
   readonly events: EventStreams
   readonly reply: FastifyReply
 }
 
-export interface Route extends Described {
+export interface Route extends EndpointSpec {
   readonly http: string
-  /** The `operationId` of the document, after which generated clients name their functions. */
+  /** The OpenAPI `operationId`, from which generated clients derive their function names. */
   readonly name?: string
   /** No token is required. For health probes, which reveal no content. */
   readonly open?: true
-  /** The media type of the answer, if it is not JSON. */
+  /** The media type of the response, if it is not JSON. */
   readonly media?: string
-  /** Checks the arguments and rights. Returns the body, or the reply if it answers by itself. */
+  /**
+   * Checks arguments and permissions, and handles the request. Returns the body, or the reply if the route responds by
+   * itself.
+   */
   respond(call: HttpCall, args: Readonly<Record<string, unknown>>): unknown
 }
 
-/** A route that is no operation. */
+/** Defines a route that is not an operation. */
 export function httpRoute<Arguments>(
-  row: Omit<Route, 'respond'> & {
+  definition: Omit<Route, 'respond'> & {
     readonly parameters: Schema<Arguments>
     respond(call: HttpCall, args: Arguments): unknown
   },
 ): Route {
   return {
-    ...row,
+    ...definition,
     respond(call, args) {
-      check(row.parameters, args)
-      authorize(call.caller, row.right, args)
-      return row.respond(call, args as Arguments)
+      check(definition.parameters, args)
+      authorize(call.caller, definition.right, args)
+      return definition.respond(call, args as Arguments)
     },
   }
 }
@@ -48,22 +51,27 @@ export function routesOf(operation: Operation): Route[] {
     {
       ...operation,
       http,
-      respond: async (call, args) => answerWith(call.reply, await answerOperation(operation, call, args)),
+      respond: async (call, args) => toHttpResponse(call.reply, await runOperationOverHttp(operation, call, args)),
     },
   ]
 }
 
-export function answerOperation(
+export function runOperationOverHttp(
   operation: Operation,
   call: HttpCall,
   args: Readonly<Record<string, unknown>>,
 ): Promise<unknown> {
-  return carryOut(operation, call, args, operation.waits === undefined ? undefined : goneSignal(call.reply))
+  return executeOperation(
+    operation,
+    call,
+    args,
+    operation.waits === undefined ? undefined : responseClosedSignal(call.reply),
+  )
 }
 
-/** Aborted when the client is gone, or has its answer. */
-export function goneSignal({ raw }: FastifyReply): AbortSignal {
-  const gone = new AbortController()
-  raw.once('close', () => gone.abort())
-  return gone.signal
+/** Returns a signal that is aborted when the client disconnects or the response is complete. */
+export function responseClosedSignal({ raw }: FastifyReply): AbortSignal {
+  const controller = new AbortController()
+  raw.once('close', () => controller.abort())
+  return controller.signal
 }

@@ -1,4 +1,4 @@
-/** The two servers of a node: one at a port, and one at a socket in the data directory. */
+/** The two HTTP servers of a node: one on a port, and one on a socket in the data directory. */
 import type { RequestListener, Server, ServerOptions } from 'node:http'
 import type { ServerOptions as HttpsOptions } from 'node:https'
 import type { ListenOptions } from 'node:net'
@@ -16,10 +16,10 @@ const keepAliveMs = 72_000
  * The time limit for receiving a whole request, so that slow senders cannot hold a connection. Node's default is 5
  * minutes.
  */
-const requestMs = 30_000
-const headersMs = 10_000
+const requestTimeoutMs = 30_000
+const headersTimeoutMs = 10_000
 /** How often both time limits are checked. Node's default is 30 s. */
-const checkingMs = 1_000
+const timeoutCheckIntervalMs = 1_000
 
 export interface Servers {
   readonly port: Server
@@ -31,23 +31,23 @@ export function createServers(handler: RequestListener, options: object, tls: Tl
     ...options,
     maxHeaderSize: limits.httpHeaderBytes,
     keepAliveTimeout: keepAliveMs,
-    headersTimeout: headersMs,
-    requestTimeout: requestMs,
-    connectionsCheckingInterval: checkingMs,
+    headersTimeout: headersTimeoutMs,
+    requestTimeout: requestTimeoutMs,
+    connectionsCheckingInterval: timeoutCheckIntervalMs,
   }
   // Not imported: an import of node:http evaluates all its exports, including a WebSocket client that costs 14 MB and
   // 30 ms.
   const { createServer } = process.getBuiltinModule('node:http')
-  const port = tls === undefined ? createServer(settings, handler) : secured(settings, tls, handler)
+  const port = tls === undefined ? createServer(settings, handler) : createTlsServer(settings, tls, handler)
   const socket = createServer(settings, handler)
   socket.maxConnections = limits.httpConnections
   return { port, socket }
 }
 
-function secured(settings: ServerOptions, tls: Tls, handler: RequestListener): Server {
+function createTlsServer(settings: ServerOptions, tls: Tls, handler: RequestListener): Server {
   const minVersion = 'TLSv1.2'
-  const own: HttpsOptions = { ...settings, ...tls, minVersion, handshakeTimeout: headersMs }
-  const server = process.getBuiltinModule('node:https').createServer(own, handler)
+  const httpsOptions: HttpsOptions = { ...settings, ...tls, minVersion, handshakeTimeout: headersTimeoutMs }
+  const server = process.getBuiltinModule('node:https').createServer(httpsOptions, handler)
   let { cert } = tls
   server.prependListener('connection', () => {
     if (tls.cert === cert) return
@@ -58,7 +58,7 @@ function secured(settings: ServerOptions, tls: Tls, handler: RequestListener): S
   return server as unknown as Server
 }
 
-export function stopped(server: Server): Promise<void> {
+export function closeServer(server: Server): Promise<void> {
   return new Promise((resolve) => {
     if (server.listening) server.close(() => resolve())
     else resolve()

@@ -1,11 +1,10 @@
 /**
- * One connection of a stream. In both directions a frame is a JSON array of messages. Requests carry ids and may be sent
- * without waiting for answers. They begin in the order in which they arrive, and each answer is sent as soon as it is
- * ready.
+ * One stream connection. In both directions, a frame is a JSON array of messages. Requests carry ids and may be
+ * pipelined. They start in the order in which they arrive, and each response is sent as soon as it is ready.
  *
- * Memory is bounded for every client. If a client sends faster than it is answered, or reads too slowly, its socket is
- * paused until it catches up. Its watches wait meanwhile. If the node's bounded queue drops events, the client receives
- * a `gap`. Only a few long answers are built at a time.
+ * Memory is bounded per client through backpressure. If a client sends faster than it is served, or reads too slowly,
+ * its socket is paused and its watches wait until it catches up. If the node's bounded queue drops events, the client
+ * receives a `gap`. Only a few large responses are built at a time.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { RawData, WebSocket } from 'ws'
@@ -15,38 +14,38 @@ import { ConcurrencyLimit } from '../../node/concurrency-limit.ts'
 import { authorize, type Caller } from '../access-rights.ts'
 import type { EventTiming } from './events.ts'
 import { EventRows } from '../event-rows.ts'
-import { jsonOf, received } from '../../base/json.ts'
+import { jsonOf, parseUntrustedJson } from '../../base/json.ts'
 import { admit, type Operation } from '../operation.ts'
 import { operationsByName } from '../operations/all-operations.ts'
 import { ConnectionTasks } from '../connection-tasks.ts'
 import { Outbox } from './outbox.ts'
 import { problemOf } from '../problem.ts'
-import { check, count, invalid, object, text, truth, type Schema } from '../../base/schema.ts'
+import { check, count, invalid, object, string, boolean, type Schema } from '../../base/schema.ts'
 import type { Service } from '../service.ts'
 import type { StreamSession, Sessions } from '../sessions.ts'
-import type { AllPlaces } from '../shares.ts'
+import type { ServerSlots } from '../shares.ts'
 import type { Watch, WatchQueue } from '../../node/watch/watch.ts'
 
 /**
- * Close codes of RFC 6455: the server goes away; invalid data; policy violation, here a caller that is not or no longer
- * allowed.
+ * Close codes from RFC 6455: going away, invalid payload data, and policy violation, which here means an unauthorized
+ * caller.
  */
 const goingAway = 1001
-const notUnderstood = 1007
-const notAllowed = 1008
-/** The limit for one answer. Its frame adds two brackets. */
-const answerBytes = limits.clientFrameBytes - 2
-/** Changes in one message of a watch. A guess. */
-const eventsAtOnce = 256
-const eventCharacters = 65_536
-/** The answer to a request that a client does not wait for. */
-const noAnswer = Symbol('no answer')
+const invalidPayload = 1007
+const policyViolation = 1008
+/** Maximum size of one response. Its frame adds two brackets. */
+const maxResponseBytes = limits.clientFrameBytes - 2
+/** Maximum number of changes in one watch message. Untuned. */
+const maxEventsPerMessage = 256
+const maxEventCharacters = 65_536
+/** The result of a request to which the client expects no response. */
+const noResponse = Symbol('no answer')
 
-/** What all connections share. */
+/** Dependencies shared by all connections. */
 export interface StreamHost {
   readonly service: Service
   readonly sessions: Sessions
-  readonly places: AllPlaces
+  readonly places: ServerSlots
   readonly timing: EventTiming
   /** Called with the error of every failed request, including unexpected errors. */
   readonly refused: (error: unknown) => void
@@ -55,33 +54,33 @@ export interface StreamHost {
 type Arguments = Readonly<Record<string, unknown>>
 
 /** The parameters of requests that concern the connection itself. */
-const ownParameters = {
-  session: object({ session: text, 'confirmed?': count('The last write whose answer the client has received.') }),
+const controlParameters = {
+  session: object({ session: string, 'confirmed?': count('The last write whose answer the client has received.') }),
   watch: object({
-    space: text,
-    'prefix?': text,
-    'key?': text,
-    'since?': text,
-    'presence?': truth,
-    'values?': truth,
-    'remote?': truth,
-    'groups?': truth,
+    space: string,
+    'prefix?': string,
+    'key?': string,
+    'since?': string,
+    'presence?': boolean,
+    'values?': boolean,
+    'remote?': boolean,
+    'groups?': boolean,
   }),
-  watchConflicts: object({ 'space?': text }),
+  watchConflicts: object({ 'space?': string }),
   confirm: object({ upTo: count('The last write whose answer the client has received.') }),
   unwatch: object({ watch: count('The id of the request that began it.') }),
   cancel: object({ request: count('The id of a request that waits.') }),
 }
-type OwnName = keyof typeof ownParameters
-type ArgumentsOf<Name extends OwnName> =
-  (typeof ownParameters)[Name] extends Schema<infer Arguments> ? Arguments : never
+type ControlName = keyof typeof controlParameters
+type ArgumentsOf<Name extends ControlName> =
+  (typeof controlParameters)[Name] extends Schema<infer Arguments> ? Arguments : never
 
-/** A request that was checked. */
+/** A validated request. */
 interface Request {
   readonly id: number
   /** What must finish before the request can begin. Undefined if it can begin at once. */
   readonly ready: Promise<void> | undefined
-  /** Carries out the request. Returns its answer, or throws. */
+  /** Executes the request. Returns its result, or throws. */
   readonly begin: () => unknown
 }
 
@@ -92,25 +91,25 @@ export class StreamConnection {
   readonly #out: Outbox
   /** Received frames. The list is cleared when the last request in them has begun. */
   readonly #frames: Buffer[] = []
-  #underWay = 0
-  /** Resolves when fewer requests are under way. */
-  #fewer: PromiseWithResolvers<void> | undefined = undefined
-  readonly #longAnswers = new ConcurrencyLimit(limits.streamPages)
+  #inFlight = 0
+  /** Resolves when an in-flight request completes. */
+  #requestCompleted: PromiseWithResolvers<void> | undefined = undefined
+  readonly #largeResponses = new ConcurrencyLimit(limits.streamPages)
   #session: StreamSession | undefined = undefined
   /** The caller as of the last admitted frame. */
   #caller: Caller
   readonly #watches = new Map<number, AbortController>()
   /** Watches with changes that were not sent yet. */
   readonly #ready = new Map<number, WatchQueue>()
-  /** Requests under way that may wait for long, by their ids. */
+  /** In-flight requests that may block for a long time, by id. */
   readonly #waits = new Map<number, AbortController>()
-  readonly #gone = new AbortController()
+  readonly #disconnected = new AbortController()
   readonly #tasks: ConnectionTasks
   #isPaused = false
   #isAlive = true
   #isClosing = false
-  #isOver = false
-  #idle: (() => void) | undefined = undefined
+  #isEnded = false
+  #onIdle: (() => void) | undefined = undefined
   readonly #heartbeat: NodeJS.Timeout
 
   constructor(host: StreamHost, socket: WebSocket, caller: Caller, admit: (requests: number) => Caller) {
@@ -130,7 +129,7 @@ export class StreamConnection {
     // `ws` has already told the client about an invalid frame.
     socket.on('error', () => undefined)
     socket.on('close', () => this.#ended())
-    this.#heartbeat = setInterval(() => this.#beat(), timing.heartbeatMs)
+    this.#heartbeat = setInterval(() => this.#sendHeartbeat(), timing.heartbeatMs)
     // The heartbeat alone must not keep the process running.
     this.#heartbeat.unref()
     this.#send({
@@ -146,23 +145,23 @@ export class StreamConnection {
 
   async close(graceMs: number): Promise<void> {
     this.#isClosing = true
-    // It has to hear that the client hangs up.
+    // Resume reading, in order to see the client's close frame.
     this.#socket.resume()
     for (const watch of this.#watches.values()) watch.abort()
     this.#out.close()
     const idle = new Promise<void>((resolve) => {
-      this.#idle = resolve
+      this.#onIdle = resolve
       this.#reportIdle()
     })
-    const late = new Promise<void>((resolve) => setTimeout(resolve, graceMs).unref())
-    await Promise.race([idle, late])
+    const deadline = new Promise<void>((resolve) => setTimeout(resolve, graceMs).unref())
+    await Promise.race([idle, deadline])
     this.#send({ bye: 'closing' })
     this.#out.flush()
-    if (this.#isOver) return
+    if (this.#isEnded) return
     await new Promise<void>((resolve) => {
-      const late = setTimeout(() => this.#socket.terminate(), graceMs)
+      const graceTimer = setTimeout(() => this.#socket.terminate(), graceMs)
       this.#socket.once('close', () => {
-        clearTimeout(late)
+        clearTimeout(graceTimer)
         resolve()
       })
       this.#socket.close(goingAway, 'closing')
@@ -172,57 +171,58 @@ export class StreamConnection {
   // Receiving
 
   #received(data: RawData, isBinary: boolean): void {
-    if (this.#isClosing || this.#isOver) return
+    if (this.#isClosing || this.#isEnded) return
     if (this.#frames.push(isBinary ? Buffer.of() : (data as Buffer)) === 1) void this.#serve()
   }
 
-  /** Begins the requests of all frames. The socket is not read while they wait. */
+  /** Starts the requests of all received frames. The socket is paused while they have to wait. */
   async #serve(): Promise<void> {
     try {
-      for (const obstacle of this.#begin()) {
+      for (const blocker of this.#startRequests()) {
         this.#isPaused = true
         this.#socket.pause()
-        await obstacle
-        if (this.#isClosing || this.#isOver) return
+        await blocker
+        if (this.#isClosing || this.#isEnded) return
       }
     } catch (error) {
-      // The rest is not read any more.
-      return this.#turnOut(error)
+      // The remaining frames are never read.
+      return this.#disconnect(error)
     }
     this.#frames.length = 0
     if (this.#isPaused) this.#socket.resume()
     this.#isPaused = false
   }
 
-  /** Begins the requests in their order, and yields what the next one has to wait for. */
-  *#begin(): Generator<Promise<unknown>> {
+  /** Starts the requests in order, yielding whatever the next one has to wait for. */
+  *#startRequests(): Generator<Promise<unknown>> {
     const { turn } = this.#host.service.node
     for (const frame of this.#frames) {
       if (!turn.mayGoOn(this.#caller.id)) yield turn.enter(this.#caller.id)
-      const messages = messagesIn(frame)
+      const messages = parseFrame(frame)
       // Each write of a group counts, or groups would evade the rate limit.
-      const requests = messages.reduce<number>((sum, message) => sum + 1 + rowsOf(message), 0)
-      for (let wait = this.#tooFast(requests); wait !== undefined; wait = this.#tooFast(requests)) yield wait
+      const requests = messages.reduce<number>((sum, message) => sum + 1 + extraWritesOf(message), 0)
+      for (let wait = this.#throttle(requests); wait !== undefined; wait = this.#throttle(requests)) yield wait
       for (const message of messages) {
         while (this.#out.isFull) yield this.#out.drained()
-        while (this.#underWay >= limits.streamRequests) yield (this.#fewer = Promise.withResolvers<void>()).promise
+        while (this.#inFlight >= limits.streamRequests)
+          yield (this.#requestCompleted = Promise.withResolvers<void>()).promise
         if (!turn.mayGoOn(this.#caller.id)) yield turn.enter(this.#caller.id)
-        const request = this.#checked(message)
+        const request = this.#parseRequest(message)
         if (request.ready !== undefined) {
           // The request itself will report the error.
           yield request.ready.catch(() => undefined)
           yield turn.enter(this.#caller.id)
         }
-        this.#answer(request)
+        this.#execute(request)
       }
     }
   }
 
   /**
-   * A client over the rate limit waits instead of being refused: it would retry a refused request after later ones, out
-   * of order.
+   * Applies the rate limit, and returns a delay if it is exceeded. The client is throttled rather than rejected,
+   * because it would retry a rejected request after later ones, out of order.
    */
-  #tooFast(requests: number): Promise<unknown> | undefined {
+  #throttle(requests: number): Promise<unknown> | undefined {
     try {
       this.#caller = this.#admit(requests)
       return undefined
@@ -232,22 +232,22 @@ export class StreamConnection {
     }
   }
 
-  /** Closes the connection of a caller that is not or no longer allowed, or that cannot be understood. */
-  #turnOut(error: unknown): void {
+  /** Closes the connection of a caller that is unauthorized or has sent invalid data. */
+  #disconnect(error: unknown): void {
     this.#host.refused(error)
     const { code, detail } = problemOf(error)
-    if (code === 'invalid_argument') this.#socket.close(notUnderstood, detail)
-    else this.#socket.close(notAllowed, code)
+    if (code === 'invalid_argument') this.#socket.close(invalidPayload, detail)
+    else this.#socket.close(policyViolation, code)
   }
 
-  /** Throws if the message has no id, so that not even its error can be answered. */
-  #checked(message: unknown): Request {
+  /** Validates a message. Throws only if it has no id, because no error response is possible then. */
+  #parseRequest(message: unknown): Request {
     const id = idOf(message)
     const { id: _id, do: name, ...args } = message as Arguments
     try {
       const operation = operationsByName.get(name)
       if (operation !== undefined) return this.#requestOf(id, operation, args)
-      return { id, ready: undefined, begin: this.#ownRequest(id, name, args) }
+      return { id, ready: undefined, begin: this.#controlRequest(id, name, args) }
     } catch (error) {
       const begin = (): never => {
         throw error
@@ -259,37 +259,40 @@ export class StreamConnection {
   #requestOf(id: number, operation: Operation, args: Arguments): Request {
     const { service } = this.#host
     const call = { service, caller: this.#caller, recheck: () => this.#admit(0), session: this.#session }
-    const { ready, run } = admit(operation, call, args, (make) => this.#inTurn(make))
-    const isLasting = operation.waits !== undefined
-    const begin = (): unknown => (isLasting ? this.#untilCancelled(id, run) : run(this.#gone.signal))
+    const { ready, run } = admit(operation, call, args, (make) => this.#whenWritable(make))
+    const isLongPoll = operation.waits !== undefined
+    const begin = (): unknown => (isLongPoll ? this.#untilCancelled(id, run) : run(this.#disconnected.signal))
     if (operation.name?.endsWith('Task') !== true) return { id, ready, begin }
-    const followed = async (): Promise<unknown> => {
-      const answer = await begin()
-      this.#tasks.answered(operation.name, args, answer)
-      return answer
+    const tracked = async (): Promise<unknown> => {
+      const response = await begin()
+      this.#tasks.answered(operation.name, args, response)
+      return response
     }
-    return { id, ready, begin: followed }
+    return { id, ready, begin: tracked }
   }
 
   async #untilCancelled(id: number, run: (signal: AbortSignal) => unknown): Promise<unknown> {
     const stop = new AbortController()
     this.#waits.set(id, stop)
     try {
-      return await run(AbortSignal.any([this.#gone.signal, stop.signal]))
+      return await run(AbortSignal.any([this.#disconnected.signal, stop.signal]))
     } finally {
       this.#waits.delete(id)
     }
   }
 
-  #ownRequest(id: number, name: unknown, args: Arguments): () => unknown {
-    if (typeof name !== 'string' || !Object.hasOwn(ownParameters, name)) {
-      throw invalid('do', `must be one of ${[...operationsByName.keys(), ...Object.keys(ownParameters)].join(', ')}`)
+  #controlRequest(id: number, name: unknown, args: Arguments): () => unknown {
+    if (typeof name !== 'string' || !Object.hasOwn(controlParameters, name)) {
+      throw invalid(
+        'do',
+        `must be one of ${[...operationsByName.keys(), ...Object.keys(controlParameters)].join(', ')}`,
+      )
     }
-    const own = name as OwnName
-    check(ownParameters[own], args)
-    switch (own) {
+    const controlName = name as ControlName
+    check(controlParameters[controlName], args)
+    switch (controlName) {
       case 'session':
-        return () => this.#open(args as ArgumentsOf<'session'>)
+        return () => this.#openSession(args as ArgumentsOf<'session'>)
       case 'watch':
         return () => this.#watch(id, args as ArgumentsOf<'watch'>)
       case 'watchConflicts':
@@ -297,7 +300,7 @@ export class StreamConnection {
       case 'confirm':
         return () => {
           this.#session?.confirm((args as ArgumentsOf<'confirm'>).upTo)
-          return noAnswer
+          return noResponse
         }
       case 'unwatch':
         return () => this.#unwatch(args as ArgumentsOf<'unwatch'>)
@@ -306,56 +309,56 @@ export class StreamConnection {
     }
   }
 
-  // Answering
+  // Responding
 
-  #answer({ id, begin }: Request): void {
-    this.#underWay++
-    let answer: unknown
+  #execute({ id, begin }: Request): void {
+    this.#inFlight++
+    let result: unknown
     try {
-      answer = begin()
+      result = begin()
     } catch (error) {
       return this.#failed(id, error)
     }
-    if (answer instanceof Promise) {
-      answer.then(
+    if (result instanceof Promise) {
+      result.then(
         (ok) => this.#succeeded(id, ok),
         (error: unknown) => this.#failed(id, error),
       )
-    } else this.#succeeded(id, answer)
+    } else this.#succeeded(id, result)
   }
 
-  /** Builds an answer that may be long, once there is room for it. */
-  #inTurn(make: () => unknown): Promise<unknown> {
-    return this.#longAnswers.run(async () => {
+  /** Builds a potentially large response once the output buffer has capacity. */
+  #whenWritable(build: () => unknown): Promise<unknown> {
+    return this.#largeResponses.run(async () => {
       while (this.#out.mustWait) await this.#out.drained()
-      if (this.#isOver) throw new SkeinError('aborted', 'the stream ended before it was answered')
-      return make()
+      if (this.#isEnded) throw new SkeinError('aborted', 'the stream ended before it was answered')
+      return build()
     })
   }
 
   #succeeded(id: number, ok: unknown): void {
-    if (ok === noAnswer) return this.#answered()
+    if (ok === noResponse) return this.#completed()
     let text: string | undefined
     try {
       text = `{"id":${id},"ok":${JSON.stringify(ok)}}`
     } catch (error) {
-      // The answer exceeds the longest possible string. That is reported below.
+      // The response exceeds the maximum string length, which is reported below.
       if (!(error instanceof RangeError)) return this.#failed(id, error)
     }
-    if (text === undefined || (3 * text.length > answerBytes && Buffer.byteLength(text) > answerBytes)) {
-      this.#failed(id, new SkeinError('too_large', `the answer has more than ${answerBytes} bytes`))
-    } else this.#answered(text)
+    if (text === undefined || (3 * text.length > maxResponseBytes && Buffer.byteLength(text) > maxResponseBytes)) {
+      this.#failed(id, new SkeinError('too_large', `the answer has more than ${maxResponseBytes} bytes`))
+    } else this.#completed(text)
   }
 
   #failed(id: number, error: unknown): void {
     this.#host.refused(error)
-    this.#answered(`{"id":${id},"problem":${JSON.stringify(problemOf(error))}}`)
+    this.#completed(`{"id":${id},"problem":${JSON.stringify(problemOf(error))}}`)
   }
 
-  #answered(text?: string): void {
-    this.#underWay--
+  #completed(text?: string): void {
+    this.#inFlight--
     if (text !== undefined) this.#out.push(text)
-    this.#fewer?.resolve()
+    this.#requestCompleted?.resolve()
     this.#reportIdle()
   }
 
@@ -366,10 +369,10 @@ export class StreamConnection {
   // Sessions and watches
 
   /** Sets the session for the writes that follow. */
-  #open({ session, confirmed = 0 }: ArgumentsOf<'session'>): { readonly kept: number } {
+  #openSession({ session, confirmed = 0 }: ArgumentsOf<'session'>): { readonly kept: number } {
     const { id, agent } = this.#caller
     const { sessions } = this.#host
-    // Not the token's id: the agent may get a new token while a write is in flight.
+    // Use the agent rather than the token's id, because the agent may get a new token while a write is in flight.
     const owner = agent === undefined ? id : `agent:${encodeURIComponent(agent)}`
     if (this.#session?.name !== `${owner}/${session}`) {
       const opened = sessions.open(owner, session)
@@ -384,15 +387,15 @@ export class StreamConnection {
     authorize(this.#caller, 'read', args)
     const { service } = this.#host
     if (!presence)
-      return { watching: true, token: this.#follow(id, (signal) => service.watch(args, signal), groups).token }
+      return { watching: true, token: this.#startWatch(id, (signal) => service.watch(args, signal), groups).token }
     if (Object.keys(args).length > 1) throw invalid('presence', 'excludes prefix, key and since')
-    this.#follow(id, (signal) => service.watchPresence(args.space, signal))
+    this.#startWatch(id, (signal) => service.watchPresence(args.space, signal))
     return { watching: true }
   }
 
   #watchConflicts(id: number, args: ArgumentsOf<'watchConflicts'>): object {
     authorize(this.#caller, 'read', args)
-    this.#follow(id, (signal) => this.#host.service.conflicts.watch(args.space, signal))
+    this.#startWatch(id, (signal) => this.#host.service.conflicts.watch(args.space, signal))
     return { watching: true }
   }
 
@@ -406,10 +409,10 @@ export class StreamConnection {
     return {}
   }
 
-  #follow<Events extends AsyncIterable<unknown>>(
+  #startWatch<Events extends AsyncIterable<unknown>>(
     id: number,
     open: (signal: AbortSignal) => Events,
-    isTaken = false,
+    isPulled = false,
   ): Events {
     if (this.#watches.size >= limits.streamWatches) {
       throw new SkeinError('rate_limited', `a stream has at most ${limits.streamWatches} watches`)
@@ -423,7 +426,7 @@ export class StreamConnection {
     try {
       const events = open(stop.signal)
       this.#watches.set(id, stop)
-      void (isTaken ? this.#forwardTaken(id, events as never, stop) : this.#forward(id, events, stop))
+      void (isPulled ? this.#forwardPulled(id, events as never, stop) : this.#forward(id, events, stop))
       return events
     } catch (error) {
       stop.abort()
@@ -432,13 +435,13 @@ export class StreamConnection {
   }
 
   /**
-   * Sends changes without a promise for each: those that came in a turn are taken when its frame is built. Changes that do not fit wait
-   * in the queue of the watch.
+   * Forwards changes in pull mode, without a promise per event: the changes of a tick are pulled when its frame is
+   * built. Changes that do not fit wait in the watch's queue.
    */
-  async #forwardTaken(id: number, watch: Watch, stop: AbortController): Promise<void> {
+  async #forwardPulled(id: number, watch: Watch, stop: AbortController): Promise<void> {
     const past = watch.past()
     if (past !== undefined) await this.#forward(id, past, stop, true)
-    if (this.#isOver || !this.#watches.has(id)) return
+    if (this.#isEnded || !this.#watches.has(id)) return
     const queue = watch.pull(() => {
       this.#ready.set(id, queue)
       this.#out.plan()
@@ -456,7 +459,7 @@ export class StreamConnection {
         let event = queue.take()
         for (let count = 0; event !== undefined; event = queue.take()) {
           rows.add(event)
-          if (++count === eventsAtOnce || rows.length > eventCharacters) break
+          if (++count === maxEventsPerMessage || rows.length > maxEventCharacters) break
         }
         rows.end()
         if (event !== undefined) continue
@@ -469,10 +472,10 @@ export class StreamConnection {
     if (this.#ready.size > 0) void this.#out.drained().then(() => this.#out.plan())
   }
 
-  /** `failure`: the error that has ended it, if it was not evicted. */
+  /** `failure` is the error that ended the watch. An eviction is reported through the signal's reason instead. */
   #endWatch(id: number, stop: AbortController, failure?: unknown): void {
     const reason: unknown = failure ?? stop.signal.reason
-    // Gives the place of this watch back.
+    // Aborting releases the watch's slot.
     stop.abort()
     this.#watches.delete(id)
     this.#send(
@@ -483,43 +486,43 @@ export class StreamConnection {
     this.#reportIdle()
   }
 
-  async #forward(id: number, events: AsyncIterable<unknown>, stop: AbortController, isPart = false): Promise<void> {
+  async #forward(id: number, events: AsyncIterable<unknown>, stop: AbortController, isReplay = false): Promise<void> {
     let failure: unknown
     try {
       for await (const event of events) {
         while (this.#out.mustWait) await this.#out.drained()
-        if (this.#isOver) return
+        if (this.#isEnded) return
         // After an unwatch, the events that are still queued are dropped.
         if (stop.signal.aborted && !this.#isClosing) break
         this.#out.push(`{"watch":${id},"event":${JSON.stringify(jsonOf(event))}}`)
       }
-      if (isPart && !stop.signal.aborted) return
+      if (isReplay && !stop.signal.aborted) return
     } catch (error) {
       failure = error
     }
     this.#endWatch(id, stop, failure)
   }
 
-  #beat(): void {
+  #sendHeartbeat(): void {
     // A paused socket receives no pongs, and a slow reader gets the pings late. Other limits apply meanwhile.
     if (this.#out.isFull) this.#out.waitForReader()
     else if (!this.#isAlive && !this.#isPaused) return this.#socket.terminate()
     try {
       this.#admit(0)
     } catch (error) {
-      return this.#turnOut(error)
+      return this.#disconnect(error)
     }
     this.#isAlive = false
     this.#socket.ping()
   }
 
   #reportIdle(): void {
-    if (this.#isOver || (this.#underWay === 0 && this.#watches.size === 0)) this.#idle?.()
+    if (this.#isEnded || (this.#inFlight === 0 && this.#watches.size === 0)) this.#onIdle?.()
   }
 
   #ended(): void {
-    this.#isOver = true
-    this.#gone.abort()
+    this.#isEnded = true
+    this.#disconnected.abort()
     this.#tasks.leave()
     if (this.#session !== undefined) this.#host.sessions.leave(this.#session)
     clearInterval(this.#heartbeat)
@@ -529,18 +532,19 @@ export class StreamConnection {
   }
 }
 
-/** How many further writes a group holds. */
-function rowsOf(message: unknown): number {
+/** Returns the number of writes in a group beyond the first. */
+function extraWritesOf(message: unknown): number {
   const rows = (message as { readonly rows?: unknown } | null)?.rows
   return Array.isArray(rows) ? Math.max(0, rows.length - 1) : 0
 }
 
-function messagesIn(frame: Buffer): readonly unknown[] {
+function parseFrame(frame: Buffer): readonly unknown[] {
   let messages: unknown
   try {
-    messages = received(frame)
+    messages = parseUntrustedJson(frame)
   } catch (error) {
-    // A client that did not count would send the same frame again on its next connection, unless it is refused.
+    // Pass on limit violations. Without an explicit rejection, a client that does not check the limits would resend the
+    // same frame on its next connection.
     if (error instanceof SkeinError) throw error
   }
   if (Array.isArray(messages)) return messages

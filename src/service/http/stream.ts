@@ -1,6 +1,6 @@
 /**
- * The stream: one WebSocket for operations and watches, for clients that send many requests. docs/reference/stream.md
- * is its contract. This file opens and closes streams; `stream-connection.ts` answers their requests.
+ * The stream: one WebSocket for operations and watches, for clients that send many requests. Its contract is
+ * docs/reference/stream.md. This file opens and closes streams; `stream-connection.ts` serves their requests.
  */
 import type { IncomingMessage } from 'node:http'
 import type { Duplex } from 'node:stream'
@@ -27,8 +27,8 @@ export class Streams {
 
   /**
    * Opens a stream. `admit` returns the caller or throws. It is called again for later requests, because a token may be
-   * revoked while its stream is open. Returns false if this was no valid WebSocket handshake, which has been answered
-   * then. Throws if the caller is refused.
+   * revoked while its stream is open. Returns false if the request was not a valid WebSocket handshake, in which case a
+   * response has already been sent. Throws if the caller is rejected.
    */
   upgrade(request: IncomingMessage, socket: Duplex, head: Buffer, admit: (requests: number) => Caller): boolean {
     const caller = admit(1)
@@ -51,13 +51,13 @@ export class Streams {
 }
 
 /**
- * How long a refused client may take to read the reason. Without this limit, a client that never hangs up would hold
- * the connection forever.
+ * How long a rejected client may take to read the reason. Without this limit, a client that never disconnects would
+ * hold the connection forever.
  */
 const lingerMs = 1_000
 
-/** Refuses an upgrade with an HTTP response. */
-export function refuseUpgrade(socket: Duplex, error: unknown): void {
+/** Rejects an upgrade with an HTTP response. */
+export function rejectUpgrade(socket: Duplex, error: unknown): void {
   const problem = problemOf(error)
   const body = JSON.stringify(problem)
   socket.on('error', () => undefined)

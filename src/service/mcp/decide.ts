@@ -1,27 +1,27 @@
-/** Tools for agents that settle conflicts. The node checks that they may. */
+/** Tools for agents that resolve conflicts. The node checks their permissions. */
 import { SkeinError } from '../../base/errors.ts'
-import { anything, listOf, number, object, oneOf, text, type SchemaFields } from '../../base/schema.ts'
+import { anything, listOf, number, object, oneOf, string, type SchemaFields } from '../../base/schema.ts'
 import { decisionKinds, dot } from '../../conflicts/record/choice.ts'
 import { severities } from '../../conflicts/rules/rule.ts'
 import type { OperationTool } from './tool.ts'
 
-const conflict = { ...text, description: 'Its id' }
-/** Conflicts are found in all spaces. */
+const conflict = { ...string, description: 'Its id' }
+/** Without a space, conflicts are looked up in all spaces. */
 const usual = { space: undefined }
 
-const decided: SchemaFields = {
+const decisionFields: SchemaFields = {
   conflict,
-  revision: { ...text, description: 'The one that you looked at' },
+  revision: { ...string, description: 'The one that you looked at' },
   choice: {
     ...object({
       kind: oneOf(decisionKinds),
       'branch?': { ...dot, description: 'To pick: the `dot` of a branch' },
       'value?': anything,
-      'action?': text,
+      'action?': string,
     }),
     description: 'Such as {kind: "pick", branch}, {kind: "write", value} or {kind: "dismiss"}',
   },
-  reason: text,
+  reason: string,
 }
 
 export const decideTools: readonly OperationTool[] = [
@@ -38,14 +38,14 @@ export const decideTools: readonly OperationTool[] = [
     operation: 'raise',
     does: 'add',
     says: 'Report entries that contradict each other. It changes no entry.',
-    fields: { keys: listOf(text), reason: text, 'severity?': oneOf(severities), 'dots?': listOf(dot) },
+    fields: { keys: listOf(string), reason: string, 'severity?': oneOf(severities), 'dots?': listOf(dot) },
   },
   {
     name: 'propose_decision',
     operation: 'propose',
     does: 'add',
     says: 'Propose a decision to those who may decide. It changes nothing else.',
-    fields: { ...decided, 'confidence?': { ...number, description: 'From 0 to 1' } },
+    fields: { ...decisionFields, 'confidence?': { ...number, description: 'From 0 to 1' } },
     usual,
   },
   {
@@ -53,10 +53,10 @@ export const decideTools: readonly OperationTool[] = [
     operation: 'resolve',
     does: 'add',
     says: 'Decide a conflict, if you may. It fails if the conflict has changed since you looked.',
-    fields: decided,
+    fields: decisionFields,
     usual,
-    async check(door, args) {
-      const { task } = await door.ask('conflict', { conflict: args['conflict'] })
+    async check(context, args) {
+      const { task } = await context.ask('conflict', { conflict: args['conflict'] })
       if (task === undefined) return
       throw new SkeinError('invalid_argument', `this is the question of ${task.id}: use answer_question`)
     },

@@ -1,66 +1,67 @@
 /**
- * MCP over HTTP. Clients of 2026 send everything with each request, which gets a server of its own. Those of 2025 begin a session, so that
- * they can be asked questions and told of changes. If the node no longer knows a session, it answers without one.
+ * MCP over HTTP. Clients of the 2026 protocol are stateless, and each of their requests gets its own server. Clients of
+ * the 2025 protocol open a session, so that they can be prompted for input and notified of changes. A request for a
+ * session that the node no longer knows is served without one.
  */
 import { randomUUID } from 'node:crypto'
 import type { ServerEventBus } from '@modelcontextprotocol/server'
 import { limits } from '../../base/limits.ts'
-import { Shares } from '../shares.ts'
-import { HeldTasks } from './held.ts'
+import { FairQuota } from '../shares.ts'
+import { AgentTasks } from './held.ts'
 import { WebStandardStreamableHTTPServerTransport, createMcpHandler, isInitializeRequest } from './library.ts'
-import { Subscriptions, follow, listenedTo, type WatchResource } from './resources.ts'
+import { Subscriptions, watchResources, subscribedUris, type WatchResource } from './resources.ts'
 import { mcpServer, type McpOptions } from './server.ts'
 
 export interface McpRequest extends McpOptions {
   readonly request: Request
-  /** The body of the request, which was read and parsed. */
+  /** The parsed request body. */
   readonly body: unknown
-  /** Names the caller and its rights. A session belongs to both, so it ends when the rights change. */
+  /** Identifies the caller and its permissions. A session is bound to both, so it ends when the permissions change. */
   readonly caller: string
   readonly watch: WatchResource
 }
 
-/** How long the tasks of an agent whose client has gone may take to end. A guess. */
-const releaseMs = 5_000
+/** Time limit for releasing the tasks of an agent whose client has disconnected. Untuned. */
+const releaseTimeoutMs = 5_000
 
 interface Session {
   readonly caller: string
-  readonly held: HeldTasks
+  readonly held: AgentTasks
   readonly transport: WebStandardStreamableHTTPServerTransport
 }
 
 export class McpHandler {
-  readonly #make: typeof mcpServer
+  readonly #createServer: typeof mcpServer
   readonly #sessions = new Map<string, Session>()
-  /** Few clients end their session. The oldest one of the caller with the most makes room for a new one. */
-  readonly #shares = new Shares<() => void>()
+  /** Few clients end their sessions, so at the limit, the caller with the most has its oldest session evicted. */
+  readonly #shares = new FairQuota<() => void>()
 
-  constructor(closing: AbortSignal, make: typeof mcpServer = mcpServer) {
+  constructor(closing: AbortSignal, createServer: typeof mcpServer = mcpServer) {
     closing.addEventListener('abort', () => {
       for (const { transport } of this.#sessions.values()) void transport.close()
     })
-    this.#make = make
+    this.#createServer = createServer
   }
 
-  async answer(given: McpRequest): Promise<Response> {
-    const { request, body, caller } = given
+  async answer(mcpRequest: McpRequest): Promise<Response> {
+    const { request, body, caller } = mcpRequest
     const session = this.#sessions.get(request.headers.get('mcp-session-id') ?? '')
     const parsed = body === undefined || body === null ? {} : { parsedBody: body }
     if (session?.caller === caller) {
-      if (request.method === 'DELETE') await session.held.release(AbortSignal.timeout(releaseMs))
+      if (request.method === 'DELETE') await session.held.release(AbortSignal.timeout(releaseTimeoutMs))
       return session.transport.handleRequest(request, parsed)
     }
-    if (isInitializeRequest(body)) return this.#begin(given)
-    const { fetch } = createMcpHandler(() => this.#make(given), { bus: busOf(given) })
+    if (isInitializeRequest(body)) return this.#openSession(mcpRequest)
+    const { fetch } = createMcpHandler(() => this.#createServer(mcpRequest), { bus: busOf(mcpRequest) })
     return fetch(request, parsed)
   }
 
-  async #begin({ request, body, caller, watch, ...options }: McpRequest): Promise<Response> {
-    const tasks = new HeldTasks(options.ask)
+  async #openSession({ request, body, caller, watch, ...options }: McpRequest): Promise<Response> {
+    const tasks = new AgentTasks(options.ask)
     const session = randomUUID()
-    const server = this.#make({ ...options, ask: tasks.ask, reads: { ...options.reads, session } })
+    const server = this.#createServer({ ...options, ask: tasks.ask, reads: { ...options.reads, session } })
     const end = (): void => void server.close()
-    const held = this.#shares.hold(caller, end)
+    const slot = this.#shares.hold(caller, end)
     if (this.#shares.size > limits.mcpSessions) this.#shares.oldestOfLargest()?.item()
     const transport = new WebStandardStreamableHTTPServerTransport({
       sessionIdGenerator: () => session,
@@ -71,7 +72,7 @@ export class McpHandler {
     const { onclose } = transport
     transport.onclose = () => {
       onclose?.()
-      this.#shares.release(held)
+      this.#shares.release(slot)
       subscriptions.close()
       this.#sessions.delete(transport.sessionId ?? '')
     }
@@ -80,10 +81,13 @@ export class McpHandler {
   }
 }
 
-/** Tells a subscriber of changes from now on. Nobody publishes: the changes come from the node. */
+/**
+ * Returns an event bus that notifies subscribers of changes from now on. `publish` is a no-op, because the changes come
+ * from the node.
+ */
 function busOf({ request, body, watch }: McpRequest): ServerEventBus {
   const listeners = new Set<Parameters<ServerEventBus['subscribe']>[0]>()
-  follow(listenedTo(body), watch, request.signal, (uri) => {
+  watchResources(subscribedUris(body), watch, request.signal, (uri) => {
     for (const listener of listeners) listener({ kind: 'resource_updated', uri })
   })
   return {

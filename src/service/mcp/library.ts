@@ -1,4 +1,7 @@
-/** All of the MCP library that a node runs. The published package contains it in this file, which leaves out the rest of 16 MB. */
+/**
+ * The parts of the MCP library that a node uses. The published package bundles them into this file, omitting the rest
+ * of the library's 16 MB.
+ */
 export {
   CLIENT_CAPABILITIES_META_KEY,
   CLIENT_INFO_META_KEY,

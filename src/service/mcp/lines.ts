@@ -1,7 +1,10 @@
-/** One client of MCP that sends a message a line: on standard input and output, or by a `skein mcp` that passes its messages on to the node. */
+/**
+ * Serves one MCP client over JSON Lines: on stdio, or through a `skein mcp` process that relays its messages to the
+ * node.
+ */
 import type { Readable, Writable } from 'node:stream'
 import type { McpServer } from '@modelcontextprotocol/server'
-import { HeldTasks } from './held.ts'
+import { AgentTasks } from './held.ts'
 import { StdioServerTransport, serveStdio } from './library.ts'
 import { Subscriptions, type WatchResource } from './resources.ts'
 import { mcpServer, type McpOptions } from './server.ts'
@@ -10,17 +13,17 @@ interface LineOptions extends McpOptions {
   readonly input: Readable
   readonly output: Writable
   readonly watch: WatchResource
-  /** Characters of a message. Beyond that, the connection ends. */
+  /** Maximum length of a message, in characters. Exceeding it ends the connection. */
   readonly maxBufferSize: number
   readonly onerror?: (error: Error) => void
-  /** Puts the server together, as in `McpRoute`. */
+  /** Creates the server, as in `McpRoute`. */
   readonly make?: typeof mcpServer | undefined
 }
 
-/** Clients end this process some seconds after they have closed its input. */
-const releaseMs = 1_000
+/** Clients kill this process a few seconds after closing its input. */
+const releaseTimeoutMs = 1_000
 
-/** Serves until the input ends. Then the next agent gets the tasks of this one, unless only the connection was lost. */
+/** Serves until the input ends. The agent's tasks are then released, unless the connection was merely lost. */
 export async function serveLines({
   input,
   output,
@@ -33,19 +36,19 @@ export async function serveLines({
   const ended = new Promise<boolean>((resolve) => {
     input.once('end', () => resolve(true)).once('close', () => resolve(false))
   })
-  const held = new HeldTasks(options.ask)
+  const tasks = new AgentTasks(options.ask)
   let served: McpServer | undefined
   const subscriptions = new Subscriptions(watch, (uri) => void served?.server.sendResourceUpdated({ uri }))
   const transport = new StdioServerTransport(input as typeof process.stdin, output as typeof process.stdout, {
     maxBufferSize,
   })
-  const server = serveStdio(() => (served = make({ ...options, ask: held.ask })), {
+  const server = serveStdio(() => (served = make({ ...options, ask: tasks.ask })), {
     transport,
     ...(onerror && { onerror }),
   })
   subscriptions.listenTo(transport)
-  const hasGone = await ended
+  const endedCleanly = await ended
   subscriptions.close()
-  if (hasGone) await held.release(AbortSignal.timeout(releaseMs))
+  if (endedCleanly) await tasks.release(AbortSignal.timeout(releaseTimeoutMs))
   await server.close()
 }

@@ -1,7 +1,7 @@
-/** Prompts that people pick in their client. Each brings the facts along. */
+/** Prompts that users pick in their client. Each includes the relevant data. */
 import type { McpServer, fromJsonSchema } from '@modelcontextprotocol/server'
-import { object, text, type Schema } from '../../base/schema.ts'
-import { usualSpace, type ToolInput } from './tool.ts'
+import { object, string, type Schema } from '../../base/schema.ts'
+import { defaultToolSpace, type ToolInput } from './tool.ts'
 
 interface Prompt {
   readonly name: string
@@ -16,7 +16,7 @@ const prompts: readonly Prompt[] = [
   {
     name: 'settle_conflict',
     says: 'Look into a conflict, and propose a decision',
-    input: object({ id: text }),
+    input: object({ id: string }),
     operation: 'conflict',
     argumentsOf: ({ id }) => ({ conflict: id }),
     asks: 'Agents disagree, as described below. Find out what really happened: read the history of the entries, and look at the systems outside. Then propose one decision with its reason. Do not overwrite anything yourself.',
@@ -24,9 +24,9 @@ const prompts: readonly Prompt[] = [
   {
     name: 'hand_over',
     says: 'Hand the task that you work on to the next agent',
-    input: object({ task: text, 'space?': text }),
+    input: object({ task: string, 'space?': string }),
     operation: 'task',
-    argumentsOf: ({ task, space = usualSpace }) => ({ task, space }),
+    argumentsOf: ({ task, space = defaultToolSpace }) => ({ task, space }),
     asks: 'Hand over the task below. Write a note with keep_task: the things that are done, those that are not, and anything that you changed outside. Then call finish_task with laterMs 0, so that another agent can take it. If you may have changed something outside and cannot tell, use isUnknown instead.',
   },
 ]
@@ -38,8 +38,8 @@ export function addPrompts(
 ): void {
   for (const { name, says, input, operation, argumentsOf, asks } of prompts) {
     const about = { description: says, argsSchema: schemaOf(input) }
-    server.registerPrompt(name, about, async (given, { mcpReq }) => {
-      const facts = await ask(operation, argumentsOf(given), mcpReq.signal)
+    server.registerPrompt(name, about, async (promptArgs, { mcpReq }) => {
+      const facts = await ask(operation, argumentsOf(promptArgs), mcpReq.signal)
       const content = { type: 'text', text: `${asks}\n\n${JSON.stringify(facts)}` } as const
       return { messages: [{ role: 'user', content }] }
     })

@@ -1,25 +1,25 @@
 /**
- * The version of each entry that an agent last read through MCP, on which its writes to that entry are based. The
- * node keeps them, because a client of the 2026 protocol has no session. A write leaves the version as it is: the
+ * Remembers the version of each entry that an agent last read through MCP, on which its writes to that entry are based.
+ * The node tracks this because a client of the 2026 protocol has no session. A write does not update the version: the
  * agent has not seen what others wrote in between, and its own writes never count against it.
  */
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import { Shares, type SharedItem } from '../shares.ts'
+import { FairQuota, type QuotaItem } from '../shares.ts'
 import type { ToolInput } from './tool.ts'
 
-/** Approximate memory of an item beside its strings. */
+/** Approximate memory overhead of an item, excluding its strings. */
 const itemBytes = 200
 
 export class ReadVersions {
-  readonly #items = new Map<string, SharedItem<{ readonly name: string; readonly version: string }>>()
-  readonly #shares = new Shares<{ readonly name: string; readonly version: string }>()
+  readonly #items = new Map<string, QuotaItem<{ readonly name: string; readonly version: string }>>()
+  readonly #shares = new FairQuota<{ readonly name: string; readonly version: string }>()
 
   get(caller: string, name: string): string | undefined {
     return this.#items.get(`${caller}\n${name}`)?.item.version
   }
 
-  /** If there is no room, the caller that holds the most loses its oldest versions. */
+  /** Records a version. At the memory limit, the caller that holds the most loses its oldest versions. */
   set(caller: string, name: string, version: string): void {
     const item = { name: `${caller}\n${name}`, version }
     this.#delete(item.name)
@@ -28,13 +28,13 @@ export class ReadVersions {
   }
 
   #delete(name: string): void {
-    const held = this.#items.get(name)
-    if (held !== undefined) this.#shares.release(held)
+    const item = this.#items.get(name)
+    if (item !== undefined) this.#shares.release(item)
     this.#items.delete(name)
   }
 }
 
-/** Identifies a client. Clients of one caller that have no session are told apart by the names of their agents. */
+/** Identifies a client. Sessionless clients of one caller are distinguished by their agent names. */
 export interface ReadScope {
   readonly versions: ReadVersions
   readonly caller: string
@@ -43,7 +43,10 @@ export interface ReadScope {
 
 type Ask = (operation: string, args: ToolInput) => Promise<unknown>
 
-/** The operations of one tool call or resource read. Notes what it reads, and bases its writes on earlier reads. */
+/**
+ * The operations of one tool call or resource read. Records the versions that it reads, and bases its writes on earlier
+ * reads.
+ */
 export class TrackedCall {
   readonly #ask: Ask
   readonly #scope: ReadScope

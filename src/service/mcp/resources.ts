@@ -1,6 +1,6 @@
 /**
- * Entries and conflicts as resources of MCP: `skein://entries/SPACE/KEY` and `skein://conflicts/ID`. Clients can subscribe to them, and get a
- * notice for changes of any node.
+ * Entries and conflicts as MCP resources: `skein://entries/SPACE/KEY` and `skein://conflicts/ID`. Clients can subscribe
+ * to them, and are notified of changes made on any node.
  */
 import type { McpServer, ServerContext, Transport } from '@modelcontextprotocol/server'
 import { SkeinError } from '../../base/errors.ts'
@@ -10,7 +10,7 @@ import type { ToolInput } from './tool.ts'
 
 type Resource = { readonly space: string; readonly key: string } | { readonly space?: never; readonly conflict: string }
 
-/** Yields something for each change of a resource. Throws at once if the agent may not read it. */
+/** Yields a value for each change to a resource. Throws synchronously if the agent may not read it. */
 export type WatchResource = (resource: Resource, signal: AbortSignal) => AsyncIterable<unknown>
 
 const kinds = {
@@ -18,10 +18,10 @@ const kinds = {
   conflict: ['skein://conflicts/{id}', 'A conflict with its evidence'],
 } as const
 
-/** Changes that follow each other this closely are one notice. A guess: no agent reads faster. */
-const gatherMs = 50
+/** Changes within this interval are coalesced into one notification. Untuned; no agent reads faster. */
+const coalesceMs = 50
 
-function resourceOf(uri: string): Resource {
+function parseResourceUri(uri: string): Resource {
   const [, space, key] = /^skein:\/\/entries\/([^/]+)\/(.+)$/.exec(uri) ?? []
   const [, conflict] = /^skein:\/\/conflicts\/([^/]+)$/.exec(uri) ?? []
   if (space !== undefined && key !== undefined)
@@ -40,7 +40,7 @@ export function addResources(
   for (const [name, [template, description]] of Object.entries(kinds)) {
     const about = { description, mimeType: 'application/json' }
     const read = async ({ href: uri }: URL, _: unknown, { mcpReq }: ServerContext) => {
-      const resource = resourceOf(uri)
+      const resource = parseResourceUri(uri)
       const value = await ask(resource.space === undefined ? 'conflict' : 'get', resource, mcpReq)
       return { contents: [{ uri, mimeType: about.mimeType, text: JSON.stringify(value) }] }
     }
@@ -48,8 +48,8 @@ export function addResources(
   }
 }
 
-/** The resources that a client of 2026 wants to hear of. */
-export function listenedTo(message: unknown): readonly string[] {
+/** Returns the resource URIs to which a message of the 2026 protocol subscribes. */
+export function subscribedUris(message: unknown): readonly string[] {
   const { method, params } = Object(message) as {
     readonly method?: unknown
     readonly params?: { readonly notifications?: { readonly resourceSubscriptions?: unknown } }
@@ -58,8 +58,8 @@ export function listenedTo(message: unknown): readonly string[] {
   return Array.isArray(uris) ? uris.map(String) : []
 }
 
-/** Watching begins with this call. `changed` is called until the signal aborts. */
-export function follow(
+/** Watches resources from this call on, and calls `changed` until the signal aborts. */
+export function watchResources(
   uris: readonly string[],
   watch: WatchResource,
   signal: AbortSignal,
@@ -69,40 +69,40 @@ export function follow(
     throw new SkeinError('invalid_argument', `a request subscribes to at most ${limits.streamWatches} resources`)
   }
   const watches = uris.map((uri) => {
-    const resource = resourceOf(uri)
+    const resource = parseResourceUri(uri)
     return { uri, resource, events: watch(resource, signal) }
   })
   for (const { uri, resource, events } of watches) {
-    const isAbout = (event: unknown): boolean => {
+    const isRelevant = (event: unknown): boolean => {
       if (resource.space !== undefined) return true
       const { id = resource.conflict } = event as { readonly id?: string }
       return id === resource.conflict
     }
-    void tell(events, isAbout, () => signal.aborted || changed(uri))
+    void notifyCoalesced(events, isRelevant, () => signal.aborted || changed(uri))
   }
 }
 
-async function tell(
+async function notifyCoalesced(
   events: AsyncIterable<unknown>,
-  isAbout: (event: unknown) => boolean,
+  isRelevant: (event: unknown) => boolean,
   changed: () => void,
 ): Promise<void> {
-  let isPlanned = false
+  let isScheduled = false
   try {
     for await (const event of events) {
-      if (isPlanned || !isAbout(event)) continue
-      isPlanned = true
+      if (isScheduled || !isRelevant(event)) continue
+      isScheduled = true
       setTimeout(() => {
-        isPlanned = false
+        isScheduled = false
         changed()
-      }, gatherMs)
+      }, coalesceMs)
     }
   } catch {
     // The node closes, or the space was deleted. The client notices when it reads the resource again.
   }
 }
 
-/** The subscriptions of a connection that stays open, from the messages of its client. */
+/** Tracks the subscriptions of a persistent connection, by inspecting its client's messages. */
 export class Subscriptions {
   readonly #open = new Map<unknown, AbortController>()
   readonly #watch: WatchResource
@@ -117,12 +117,12 @@ export class Subscriptions {
   listenTo(transport: Transport): void {
     const { onmessage } = transport
     transport.onmessage = (message, extra) => {
-      this.#heard(message)
+      this.#inspect(message)
       onmessage?.(message, extra)
     }
   }
 
-  #heard(message: unknown): void {
+  #inspect(message: unknown): void {
     const { id, method, params } = message as {
       readonly id?: unknown
       readonly method?: unknown
@@ -130,17 +130,17 @@ export class Subscriptions {
     }
     if (method === 'resources/unsubscribe') this.#end(params?.uri)
     if (method === 'notifications/cancelled') this.#end(params?.requestId)
-    const isOfOne = method === 'resources/subscribe'
-    const uris = isOfOne ? [String(params?.uri)] : listenedTo(message)
+    const isSingle = method === 'resources/subscribe'
+    const uris = isSingle ? [String(params?.uri)] : subscribedUris(message)
     if (uris.length === 0) return
-    const name = isOfOne ? params?.uri : id
+    const name = isSingle ? params?.uri : id
     this.#end(name)
     const stop = new AbortController()
     this.#open.set(name, stop)
     try {
-      follow(uris, this.#watch, stop.signal, this.#changed)
+      watchResources(uris, this.#watch, stop.signal, this.#changed)
     } catch {
-      // The client named something that is no resource, and gets no notices.
+      // The URI is not a valid resource, so the client gets no notifications.
       this.#end(name)
     }
   }

@@ -1,21 +1,22 @@
 /**
- * Tools for agents that speak MCP. Most of them are an operation of the node, with fewer arguments and a shorter description: a model reads
- * all descriptions before it begins. They load nothing of the node, because `skein mcp` serves them without one.
+ * Tool definitions for MCP agents. Most tools wrap one operation of the node, with fewer arguments and a shorter
+ * description, because a model reads every description up front. They import nothing of the node, because `skein mcp`
+ * serves them without one.
  */
 import { SkeinError } from '../../base/errors.ts'
-import { isOfSystem } from '../../tasks/task.ts'
-import { object, text, type SchemaFields, type Schema } from '../../base/schema.ts'
-import type { AnswerOf, CallName } from '../calls.ts'
+import { isSystemTaskId } from '../../tasks/task.ts'
+import { object, string, type SchemaFields, type Schema } from '../../base/schema.ts'
+import type { ResponseOf, CallName } from '../calls.ts'
 
 export type ToolInput = Readonly<Record<string, unknown>>
 
-/** The operations of a node, for one call of one agent. */
-export interface Door {
-  /** Reads something. */
-  ask<Name extends CallName>(operation: Name, args: ToolInput): Promise<AnswerOf<Name>>
-  /** Changes something in the name of the agent. A lost request is sent again, so the operation must bear that. */
-  change<Name extends CallName>(operation: Name, args: ToolInput): Promise<AnswerOf<Name>>
-  /** Puts a question to the person who uses the client. `elsewhere` says how they can answer if the client cannot ask them. */
+/** The operations of a node that are available to one tool call of one agent. */
+export interface ToolContext {
+  /** Calls a read operation. */
+  ask<Name extends CallName>(operation: Name, args: ToolInput): Promise<ResponseOf<Name>>
+  /** Calls a write operation on behalf of the agent. Lost requests are retried, so the operation must be idempotent. */
+  change<Name extends CallName>(operation: Name, args: ToolInput): Promise<ResponseOf<Name>>
+  /** Prompts the person using the client. `elsewhere` explains how to respond if the client cannot prompt. */
   askPerson(question: string, options: readonly string[], elsewhere: string): string
 }
 
@@ -25,76 +26,79 @@ export interface Tool {
   /** The schema of an object with all arguments. */
   readonly input: Schema
   readonly does: 'read' | 'add' | 'delete'
-  /** A repeated call changes nothing more. */
+  /** Whether repeating a call has no further effect. */
   readonly isIdempotent: boolean
-  run(door: Door, input: ToolInput): Promise<unknown>
+  run(context: ToolContext, input: ToolInput): Promise<unknown>
 }
 
-interface Row<Arguments> extends Pick<Tool, 'name' | 'says' | 'does'> {
+interface ToolDefinition<Arguments> extends Pick<Tool, 'name' | 'says' | 'does'> {
   readonly input: Schema<Arguments>
   /** True by default. */
   readonly isIdempotent?: boolean
-  run(door: Door, input: Arguments): Promise<unknown>
+  run(context: ToolContext, input: Arguments): Promise<unknown>
 }
 
 /** Infers the type of the arguments from their schema. */
-export function tool<Arguments>(row: Row<Arguments>): Tool {
-  return { isIdempotent: true, ...row } as unknown as Tool
+export function tool<Arguments>(definition: ToolDefinition<Arguments>): Tool {
+  return { isIdempotent: true, ...definition } as unknown as Tool
 }
 
-/** Undefined if there is no such thing, or nobody has written to the space yet. */
-export async function ifAny<T>(asked: Promise<T>): Promise<T | undefined> {
+/** Awaits a call, and maps `not_found` to undefined. That includes a space that has never been written to. */
+export async function unlessNotFound<T>(call: Promise<T>): Promise<T | undefined> {
   try {
-    return await asked
+    return await call
   } catch (error) {
     if (error instanceof SkeinError && error.code === 'not_found') return undefined
     throw error
   }
 }
 
-/** The named fields. */
-export function only(names: readonly string[], from: object): ToolInput {
+/** Picks the named fields that are defined. */
+export function pickFields(names: readonly string[], from: object): ToolInput {
   const fields = from as ToolInput
   return Object.fromEntries(names.flatMap((name) => (fields[name] === undefined ? [] : [[name, fields[name]]])))
 }
 
 /** The space that tools use unless the agent names another one. */
-export const usualSpace = 'fleet'
+export const defaultToolSpace = 'fleet'
 
-/** A tool that is one operation. */
+/** A tool that wraps one operation. */
 export interface OperationTool extends Pick<Tool, 'name' | 'says' | 'does'> {
   readonly operation: CallName
   readonly fields: SchemaFields
-  /** Arguments that are passed unless the agent gives them. */
+  /** Default arguments, which the agent can override. */
   readonly usual?: ToolInput
   readonly isIdempotent?: boolean
-  /** Called before the operation, which it can refuse. */
-  readonly check?: (door: Door, args: ToolInput) => Promise<void>
-  /** Completes the answer. */
-  readonly complete?: (door: Door, args: ToolInput, answer: object) => Promise<object>
+  /** Called before the operation. Throws to reject the call. */
+  readonly check?: (context: ToolContext, args: ToolInput) => Promise<void>
+  /** Post-processes the response. */
+  readonly complete?: (context: ToolContext, args: ToolInput, response: object) => Promise<object>
 }
 
-/** A text that an agent reads may steer it, also one that needs no token. So no agent adds the system's own tasks, or works on them. */
-function refuseSystem({ task, names = [] }: ToolInput): void {
+/**
+ * Prevents agents from adding or working on system tasks, because any text that an agent reads may steer it. This also
+ * applies to agents that need no token.
+ */
+function rejectSystemTasks({ task, names = [] }: ToolInput): void {
   const ids = [task, ...(names as readonly unknown[]).map((name) => `${String(name)}/`)]
-  const own = ids.find((id): id is string => typeof id === 'string' && isOfSystem(id))
-  if (own !== undefined) throw new SkeinError('forbidden', `${own} is a task of Skein itself`)
+  const systemId = ids.find((id): id is string => typeof id === 'string' && isSystemTaskId(id))
+  if (systemId !== undefined) throw new SkeinError('forbidden', `${systemId} is a task of Skein itself`)
 }
 
-export function toolOf(row: OperationTool): Tool {
-  const { name, says, does, operation, fields, usual, isIdempotent = true, check, complete } = row
+export function toolOf(definition: OperationTool): Tool {
+  const { name, says, does, operation, fields, usual, isIdempotent = true, check, complete } = definition
   return {
     name,
     says,
     does,
     isIdempotent,
-    input: object({ ...fields, 'space?': text }),
-    async run(door, input) {
-      const args = { space: usualSpace, ...usual, ...input }
-      if (does !== 'read') refuseSystem(args)
-      await check?.(door, args)
-      const answer = await (does === 'read' ? door.ask(operation, args) : door.change(operation, args))
-      return complete === undefined ? answer : complete(door, args, answer as object)
+    input: object({ ...fields, 'space?': string }),
+    async run(context, input) {
+      const args = { space: defaultToolSpace, ...usual, ...input }
+      if (does !== 'read') rejectSystemTasks(args)
+      await check?.(context, args)
+      const response = await (does === 'read' ? context.ask(operation, args) : context.change(operation, args))
+      return complete === undefined ? response : complete(context, args, response as object)
     },
   }
 }

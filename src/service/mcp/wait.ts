@@ -1,11 +1,14 @@
-/** Waiting for others. Few clients let a model follow a subscription. */
-import { object, text } from '../../base/schema.ts'
-import { only, tool, usualSpace, type Tool } from './tool.ts'
-import { longestWaitMs } from './work.ts'
+/** A long-polling tool for changes, since few clients let a model follow a subscription. */
+import { object, string } from '../../base/schema.ts'
+import { pickFields, tool, defaultToolSpace, type Tool } from './tool.ts'
+import { maxToolWaitMs } from './work.ts'
 
 const fields = ['kind', 'key', 'type', 'deleted', 'agent', 'reason', 'at', 'conflict']
-/** Characters of all values in an answer, so that the answer stays below the longest one. The agent reads further values itself. */
-const valueCharacters = 30_000
+/**
+ * Total length of the values in one response, which keeps it below the result limit. The agent reads further values
+ * itself.
+ */
+const maxValueCharacters = 30_000
 
 export const waitTools: readonly Tool[] = [
   tool({
@@ -13,21 +16,21 @@ export const waitTools: readonly Tool[] = [
     does: 'read',
     says: 'Wait up to 25 seconds until somebody changes entries. Pass the token of the last answer as `since`, and nothing is missed.',
     input: object({
-      'prefix?': { ...text, description: 'Only keys that begin with this' },
-      'since?': text,
-      'waitMs?': { type: 'integer', minimum: 0, maximum: longestWaitMs },
-      'space?': text,
+      'prefix?': { ...string, description: 'Only keys that begin with this' },
+      'since?': string,
+      'waitMs?': { type: 'integer', minimum: 0, maximum: maxToolWaitMs },
+      'space?': string,
     }),
-    async run(door, { space = usualSpace, waitMs = longestWaitMs, ...range }) {
-      const { changes, token } = await door.ask('changes', { space, waitMs, ...range, values: true })
+    async run(context, { space = defaultToolSpace, waitMs = maxToolWaitMs, ...range }) {
+      const { changes, token } = await context.ask('changes', { space, waitMs, ...range, values: true })
       let characters = 0
-      const shown = changes.map((one) => {
-        const length = JSON.stringify('value' in one ? one.value : null).length
-        if (characters + length > valueCharacters) return only(fields, one)
+      const items = changes.map((change) => {
+        const length = JSON.stringify('value' in change ? change.value : null).length
+        if (characters + length > maxValueCharacters) return pickFields(fields, change)
         characters += length
-        return only([...fields, 'value'], one)
+        return pickFields([...fields, 'value'], change)
       })
-      return { changes: shown, token }
+      return { changes: items, token }
     },
   }),
 ]

@@ -1,43 +1,43 @@
-/** Budgets: how long they last, who spends them, and which nodes may. */
+/** Views of budgets: how long they will last, which agents spend them, and which nodes hold the rights. */
 import { countText } from '../../base/readable.ts'
-import type { AnswerOf } from '../calls.ts'
+import type { ResponseOf } from '../calls.ts'
 import { say, those, type Next, type AnswerPage, type Detail, type Sentence } from './page.ts'
 
-export type Budget = AnswerOf<'budget'>
+export type Budget = ResponseOf<'budget'>
 
-/** From this factor on, an agent spends unusually much. A guess. */
-const unusual = 3
+/** An agent's spending is flagged at this multiple of its usual amount. Untuned. */
+const anomalyFactor = 3
 
-/** How many times as much as usual an agent has spent, if that is unusual. */
-export function timesUsual({ amount, usual = 0 }: Budget['spenders'][number]): number | undefined {
+/** Returns an agent's spending as a multiple of its usual amount, if that multiple is anomalous. */
+export function spendingAnomaly({ amount, usual = 0 }: Budget['spenders'][number]): number | undefined {
   const times = usual > 0 ? Math.round(amount / usual) : 0
-  return times >= unusual ? times : undefined
+  return times >= anomalyFactor ? times : undefined
 }
 
-function usualText(one: Budget['spenders'][number]): Detail | Sentence {
-  const times = timesUsual(one)
+function baselineText(spender: Budget['spenders'][number]): Detail | Sentence {
+  const times = spendingAnomaly(spender)
   if (times !== undefined) return { is: 'warn', says: `${times} × as usual` }
-  return one.usual === undefined ? undefined : say`usually ${one.usual}`
+  return spender.usual === undefined ? undefined : say`usually ${spender.usual}`
 }
 
-export function makeBudget(space: string, key: string): Next {
+export function createBudgetAction(space: string, key: string): Next {
   return { does: 'make it', command: 'budget grant --new', args: [space, key, 'AMOUNT'] }
 }
 
-export function budgetsPage({ budgets }: AnswerOf<'budgets'>): AnswerPage {
+export function budgetsPage({ budgets }: ResponseOf<'budgets'>): AnswerPage {
   const empty = budgets.filter(({ value }) => value.available <= 0).length
   const next = budgets.find(({ emptyAt }) => emptyAt !== undefined)
   const lasts = next?.emptyAt === undefined ? undefined : say`${next.key} lasts until about ${{ time: next.emptyAt }}`
   const others = lasts && say`, and ${lasts}`
-  const rows = budgets.map((one) => ({
-    space: one.space,
-    budget: { name: one.key, at: ['budgets', one.space, one.key] },
-    granted: one.value.granted,
-    spent: one.value.spent,
-    reserved: one.value.held,
-    available: leftOf(one),
-    'an hour': one.hourly,
-    empty: emptyText(one),
+  const rows = budgets.map((budget) => ({
+    space: budget.space,
+    budget: { name: budget.key, at: ['budgets', budget.space, budget.key] },
+    granted: budget.value.granted,
+    spent: budget.value.spent,
+    reserved: budget.value.held,
+    available: availableDetail(budget),
+    'an hour': budget.hourly,
+    empty: emptyText(budget),
   }))
   return {
     title:
@@ -58,15 +58,15 @@ const newBudget = {
 export function budgetPage(budget: Budget): AnswerPage {
   const { space, key, value, hourly, usual, emptyAt, emptySince, spenders, waiting, holders } = budget
   const { granted, revoked, spent, held, available, overspent, refill, reservations } = value
-  const rightsOf = (isMeant: (state: string) => boolean): number =>
-    holders.reduce((sum, { state, rights }) => sum + (isMeant(state) ? rights : 0), 0)
+  const rightsOf = (matches: (state: string) => boolean): number =>
+    holders.reduce((sum, { state, rights }) => sum + (matches(state) ? rights : 0), 0)
   const forgotten = rightsOf((state) => state === 'forgotten')
-  const away = rightsOf((state) => isAway(state) && state !== 'forgotten')
-  const next = (change: string, does: string, what: string): Next => {
-    return { does, command: `budget ${change}`, args: [space, key, what] }
+  const unreachable = rightsOf((state) => isUnreachable(state) && state !== 'forgotten')
+  const next = (change: string, does: string, argument: string): Next => {
+    return { does, command: `budget ${change}`, args: [space, key, argument] }
   }
   const spentLately = spenders.reduce((sum, { amount }) => sum + amount, 0)
-  const worst = spenders.find(timesUsual)
+  const worst = spenders.find(spendingAnomaly)
   const open = Object.entries(reservations)
   return {
     title:
@@ -80,10 +80,10 @@ export function budgetPage(budget: Budget): AnswerPage {
     says: those(
       waiting.length > 0 &&
         say`${countText(waiting.length, 'task')} ${waiting.length === 1 ? 'waits' : 'wait'} for it.`,
-      worst && say`${worst.agent} has spent ${timesUsual(worst)} times as much as usual in the last hour.`,
+      worst && say`${worst.agent} has spent ${spendingAnomaly(worst)} times as much as usual in the last hour.`,
       hourly !== undefined && say`${hourly} are spent in an hour${usual === undefined ? '' : say`, usually ${usual}`}.`,
       refill && say`It has ${refill.amount} again at the times ${refill.every} in ${refill.timeZone}.`,
-      away > 0 && say`${away} cannot be spent until the nodes that hold them are back.`,
+      unreachable > 0 && say`${unreachable} cannot be spent until the nodes that hold them are back.`,
       forgotten > 0 && say`${forgotten} are at nodes that were forgotten, and come back only with them.`,
       overspent > 0 && say`A node wrote with an identity that had ended, and overspent: see ${'`skein doctor`'}.`,
     ),
@@ -92,20 +92,20 @@ export function budgetPage(budget: Budget): AnswerPage {
       revoked: revoked || undefined,
       spent,
       reserved: held,
-      available: leftOf(budget),
+      available: availableDetail(budget),
       overspent: overspent || undefined,
     },
     lists: [
       {
         name: 'Spent in the last hour',
-        rows: spenders.map((one) => ({
-          agent: { name: one.agent, at: ['agent', one.agent], space },
+        rows: spenders.map((spender) => ({
+          agent: { name: spender.agent, at: ['agent', spender.agent], space },
           amount: {
-            amount: one.amount,
+            amount: spender.amount,
             of: spentLately,
-            is: timesUsual(one) === undefined ? undefined : 'warn',
+            is: spendingAnomaly(spender) === undefined ? undefined : 'warn',
           },
-          usually: usualText(one),
+          usually: baselineText(spender),
         })),
       },
       {
@@ -117,7 +117,7 @@ export function budgetPage(budget: Budget): AnswerPage {
         rows: holders.map(({ node, name, state, rights }) => ({
           node: { name, at: ['node', node] },
           amount: rights,
-          state: { is: isAway(state) ? 'away' : 'ok', says: state },
+          state: { is: isUnreachable(state) ? 'away' : 'ok', says: state },
           id: node,
         })),
         minor: ['id'],
@@ -128,19 +128,19 @@ export function budgetPage(budget: Budget): AnswerPage {
           id,
           amount,
           node: say`at ${origin.slice(0, 16)}`,
-          ends: endOf(id),
+          ends: expiryText(id),
         })),
       },
     ],
     next: [
       ...(available - forgotten > 0 ? [] : [next('grant', 'grant more', 'AMOUNT')]),
-      // Those of tasks end with their tasks.
+      // Reservations made by tasks end with their tasks.
       ...(open.length === 0 ? [] : [next('refund', 'give back a reservation whose program has died', 'ID')]),
     ],
   }
 }
 
-function leftOf({ value: { available, granted }, emptyAt }: Pick<Budget, 'value' | 'emptyAt'>): Detail {
+function availableDetail({ value: { available, granted }, emptyAt }: Pick<Budget, 'value' | 'emptyAt'>): Detail {
   return { amount: available, of: granted, is: available <= 0 ? 'danger' : emptyAt === undefined ? undefined : 'warn' }
 }
 
@@ -153,10 +153,10 @@ function emptyText({
   return emptySince === undefined || value.available > 0 ? undefined : say`since ${{ time: emptySince }}`
 }
 
-const isAway = (state: string): boolean => !['here', 'alive', 'suspect', 'restarted'].includes(state)
+const isUnreachable = (state: string): boolean => !['here', 'alive', 'suspect', 'restarted'].includes(state)
 
-/** The id of a reservation with a time limit ends with its time. */
-function endOf(id: string) {
+/** Formats the expiry of a reservation, which is encoded in its id if it has one. */
+function expiryText(id: string) {
   const time = Number(id.split('@')[0]?.split('.')[1] ?? Number.NaN)
   return Number.isNaN(time) ? undefined : say`ends at ${{ time }}`
 }

@@ -1,32 +1,33 @@
 /**
- * An answer of a node as it is told to people: sentences, facts and lists, as data. The command line prints it and the console shows it.
- * So both say the same, and how a time, an amount or a link looks is up to them.
+ * A presentation model for responses: sentences, facts and lists, as data. The command line prints it and the console
+ * renders it, so both say the same, while each decides how to display a time, an amount or a link.
  */
-import { quoted } from '../../base/readable.ts'
+import { shellQuote } from '../../base/readable.ts'
 
 /**
- * Of a state, so that nobody has to tell colours apart. `danger`: decide now. `warn`: drift, stuck. `ask`: needs a decision. `run`: in
- * progress. `hold`: idle, paused. `ok`: finished, in sync.
+ * The shape of a status indicator, so that statuses do not differ by colour alone. `danger`: decide now. `warn`: drift,
+ * stuck. `ask`: needs a decision. `run`: in progress. `hold`: idle, paused. `ok`: finished, in sync.
  */
 export type Shape = 'danger' | 'warn' | 'ask' | 'run' | 'hold' | 'ok' | 'away'
 
-/** The name of something that has a place in the console. */
-export interface NamedPlace {
+/** A name that links to a page in the console. */
+export interface ConsoleLink {
   readonly name: string
   readonly at: readonly string[]
-  /** The space that the place is about, if it is no part of its address. */
+  /** The space that the page concerns, if it is not part of the path. */
   readonly space?: string
 }
 
 /**
- * Numbers are amounts. `isFar`: the distance from now says more than the time. `of`: the whole that the amount is a part of. `state`: the name
- * of a state for programs, which terminals show. `at`: where the state is dealt with.
+ * One displayable value. Numbers are amounts. `isFar` prefers a relative time to an absolute one. `of` is the total
+ * that the amount is part of. `state` is the machine-readable name of a status, which terminals show. `at` is the page
+ * on which to act on the status.
  */
 export type Detail =
   | string
   | number
   | undefined
-  | NamedPlace
+  | ConsoleLink
   | { readonly time: number; readonly isFar?: true }
   | { readonly amount: number; readonly of: number; readonly is?: Shape | undefined }
   | {
@@ -41,37 +42,43 @@ export type Detail =
 
 export type Sentence = readonly Detail[]
 
-/** Undefined ones are left out. */
+/** Labelled values. Undefined ones are omitted. */
 export type Facts = Readonly<Record<string, Detail | Sentence>>
 
 export interface List {
   readonly name?: string
-  /** The names of the fields are the columns. All rows have the same. */
+  /** The field names are the columns, and are the same in all rows. */
   readonly rows: readonly Facts[]
-  /** The columns that narrow screens leave out. */
+  /** The columns that narrow screens omit. */
   readonly minor?: readonly string[]
-  /** What the list is for, and what adds the first row. Without it, an empty list is left out. */
+  /**
+   * The empty state: what the list is for, and the action that adds the first row. Without it, an empty list is
+   * omitted.
+   */
   readonly none?: Next & { readonly says: string }
 }
 
-/** What somebody can do next, and the command that does it. */
+/** A suggested next action, and the command that performs it. */
 export interface Next {
   /** In the imperative: `grant more`. */
   readonly does: string
-  /** Without the name of the program. Its options are here, because any of the arguments may begin with a dash. */
+  /** The command without the program name. Options go here, because any of the arguments may begin with a dash. */
   readonly command: string
   readonly args: readonly string[]
 }
 
-/** Others chose the arguments, so none of them may act in a shell or count as an option. */
+/**
+ * Formats a command line. The arguments are untrusted, so they are quoted against shell interpretation and cannot be
+ * taken for options.
+ */
 export function commandText({ command, args }: Next, program: string = 'skein'): string {
   const isPlain = args.every((word) => !word.startsWith('-'))
-  return [program, command, ...(isPlain ? [] : ['--']), ...args.map(quoted)].join(' ')
+  return [program, command, ...(isPlain ? [] : ['--']), ...args.map(shellQuote)].join(' ')
 }
 
-/** With facts, it is about one thing. Otherwise it is a list. */
+/** A page with `facts` describes one item. Otherwise it is a list. */
 export interface AnswerPage {
-  /** The answer to the question that brings people here, without a full stop. */
+  /** A headline that answers the question the user came with, without a full stop. */
   readonly title: Sentence
   readonly is?: Shape
   readonly says?: readonly Sentence[]
@@ -81,18 +88,20 @@ export interface AnswerPage {
 }
 
 /**
+ * A template tag that builds a sentence.
+ *
  *     say`${budget.key} lasts until about ${{ time: emptyAt }}`
  */
 export function say(strings: readonly string[], ...parts: readonly (Detail | Sentence)[]): Sentence {
   return strings.flatMap((text, at): Sentence => {
     const part = parts[at]
-    return [text, ...(isSentence(part) ? part : [part])].filter((one) => one !== '' && one !== undefined)
+    return [text, ...(isSentence(part) ? part : [part])].filter((detail) => detail !== '' && detail !== undefined)
   })
 }
 
-export const isSentence = (said: Detail | Sentence): said is Sentence => Array.isArray(said)
+export const isSentence = (value: Detail | Sentence): value is Sentence => Array.isArray(value)
 
-/** The sentences that apply. */
+/** Drops the sentences whose condition is false. */
 export function those(...sentences: readonly (Sentence | false | undefined)[]): readonly Sentence[] {
-  return sentences.filter((one): one is Sentence => Array.isArray(one))
+  return sentences.filter((sentence): sentence is Sentence => Array.isArray(sentence))
 }

@@ -1,19 +1,19 @@
-/** Tasks: why each is in its state, what was tried, and what somebody can answer. */
+/** Views of tasks: why each is in its state, which attempts were made, and which decisions are available. */
 import { repairQuestion } from '../../tasks/repair-question.ts'
-import type { AnswerOf } from '../calls.ts'
+import type { ResponseOf } from '../calls.ts'
 import { say, those, type Facts, type Next, type AnswerPage, type Detail, type Shape } from './page.ts'
 
-export type TaskAnswer = AnswerOf<'task'>
-type Attempt = Pick<TaskAnswer['attempts'][number], 'attempt' | 'by' | 'at' | 'end'> & {
+export type TaskResponse = ResponseOf<'task'>
+type Attempt = Pick<TaskResponse['attempts'][number], 'attempt' | 'by' | 'at' | 'end'> & {
   readonly error?: string | undefined
   readonly note?: unknown
   readonly receipt?: string | undefined
 }
 
-/** Of some tasks only a part is known: the steps of a workflow, and what the caller may not read. */
-export type KnownTask = Pick<TaskAnswer, 'id'> & Partial<TaskAnswer>
+/** A task of which only part is known, such as a workflow step or a task that the caller may not read. */
+export type PartialTask = Pick<TaskResponse, 'id'> & Partial<TaskResponse>
 
-const states: Readonly<Record<TaskAnswer['state'], readonly [Shape, string]>> = {
+const states: Readonly<Record<TaskResponse['state'], readonly [Shape, string]>> = {
   asking: ['ask', 'Asks'],
   running: ['run', 'Runs'],
   ready: ['hold', 'Can be taken'],
@@ -23,7 +23,7 @@ const states: Readonly<Record<TaskAnswer['state'], readonly [Shape, string]>> = 
   dropped: ['away', 'Dropped'],
 }
 
-const questions: Readonly<Record<string, string>> = {
+const escalationLabels: Readonly<Record<string, string>> = {
   twice: 'Perhaps happened twice',
   unknown: 'Outcome unknown',
   approve: 'Waits for approval',
@@ -32,7 +32,7 @@ const questions: Readonly<Record<string, string>> = {
   spent: 'All attempts failed',
 }
 
-const ends: Readonly<Record<Attempt['end'], readonly [Shape, string]>> = {
+const attemptOutcomes: Readonly<Record<Attempt['end'], readonly [Shape, string]>> = {
   done: ['ok', 'finished it'],
   failed: ['warn', 'failed'],
   unclear: ['ask', 'ended with an unknown outcome'],
@@ -41,15 +41,15 @@ const ends: Readonly<Record<Attempt['end'], readonly [Shape, string]>> = {
   running: ['run', 'works on it'],
 }
 
-function taskState({ state, question, stuckMs }: Partial<TaskAnswer>): Extract<Detail, { readonly says: string }> {
+function taskState({ state, question, stuckMs }: Partial<TaskResponse>): Extract<Detail, { readonly says: string }> {
   if (state === undefined) return { is: 'away', says: 'Unknown' }
   const [is, says] = states[state]
   if (question === undefined)
     return stuckMs === undefined ? { is, says, state } : { is: 'warn', says: `${says}, stuck`, state }
-  return { is: question.why === 'twice' ? 'danger' : 'ask', says: questions[question.why] ?? says, state }
+  return { is: question.why === 'twice' ? 'danger' : 'ask', says: escalationLabels[question.why] ?? says, state }
 }
 
-export function taskRow(space: string, task: KnownTask): Facts {
+export function taskRow(space: string, task: PartialTask): Facts {
   const at = task.waitsUntil ?? task.attempts?.at(-1)?.at
   const conflict = task.question?.conflict
   return {
@@ -61,7 +61,7 @@ export function taskRow(space: string, task: KnownTask): Facts {
 }
 
 export function attemptRow({ attempt, by, at, end, error, receipt, note }: Attempt): Facts {
-  const [is, says] = ends[end]
+  const [is, says] = attemptOutcomes[end]
   return {
     when: { time: at },
     agent: { name: by, at: ['agent', by] },
@@ -72,8 +72,8 @@ export function attemptRow({ attempt, by, at, end, error, receipt, note }: Attem
   }
 }
 
-/** `others`: the tasks that it waits for. */
-export function taskPage(space: string, task: TaskAnswer, others: readonly KnownTask[] = []): AnswerPage {
+/** `others` are the tasks that it waits for. */
+export function taskPage(space: string, task: TaskResponse, others: readonly PartialTask[] = []): AnswerPage {
   const { id, question, decision, spend, links = [], after = [], steps = [], progress } = task
   const { is, says } = taskState(task)
   const isOver = task.state === 'done' || task.state === 'dropped'
@@ -112,16 +112,22 @@ export function taskPage(space: string, task: TaskAnswer, others: readonly Known
     lists: [
       {
         name: 'After',
-        rows: after.map((one) => taskRow(space, others.find((other) => other.id === one) ?? { id: one })),
+        rows: after.map((dependency) =>
+          taskRow(space, others.find((other) => other.id === dependency) ?? { id: dependency }),
+        ),
       },
-      { name: 'Steps', rows: (progress ?? steps.map((one) => ({ id: one }))).map((one) => taskRow(space, one)) },
+      { name: 'Steps', rows: (progress ?? steps.map((step) => ({ id: step }))).map((step) => taskRow(space, step)) },
       { name: 'Attempts', rows: task.attempts.map(attemptRow) },
     ],
-    next: question && answersTo(space, id, question),
+    next: question && decisionActions(space, id, question),
   }
 }
 
-function answersTo(space: string, id: string, { answers }: NonNullable<TaskAnswer['question']>): readonly Next[] {
+function decisionActions(
+  space: string,
+  id: string,
+  { answers }: NonNullable<TaskResponse['question']>,
+): readonly Next[] {
   const next = (does: string, ...words: readonly string[]): Next => ({
     does,
     command: 'tasks answer',
@@ -129,7 +135,11 @@ function answersTo(space: string, id: string, { answers }: NonNullable<TaskAnswe
   })
   if (answers.length === 0) return [next('answer with a text', 'TEXT')]
   return answers.map(({ answer, when, effect, takesReceipt, isRecommended }) => {
-    const why = when === undefined ? effect : `if ${when.slice(0, 1).toLowerCase()}${when.slice(1)}: ${effect}`
-    return next(isRecommended ? `(recommended) ${why}` : why, answer, ...(takesReceipt ? ['RECEIPT'] : []))
+    const description = when === undefined ? effect : `if ${when.slice(0, 1).toLowerCase()}${when.slice(1)}: ${effect}`
+    return next(
+      isRecommended ? `(recommended) ${description}` : description,
+      answer,
+      ...(takesReceipt ? ['RECEIPT'] : []),
+    )
   })
 }

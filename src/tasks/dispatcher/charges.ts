@@ -1,93 +1,100 @@
 /**
- * The money of tasks. One rule decides about it: as many charges stand as things that exist. A thing whose undo has not ended still exists.
+ * Budget accounting for tasks. The invariant is one charge per existing resource. A resource exists until its
+ * compensation has finished.
  *
- * An attempt remembers the node that pays for it. Only that node closes its reservation, returns what it paid, and pays for what the attempt
- * made if there is no reservation. So nodes that were apart may pay twice for a while, and never too little for long.
+ * Each attempt records the node that pays for it. Only that node closes the attempt's reservation, reimburses its
+ * charge, or pays for its resource if there is no reservation. After a partition the fleet may therefore overpay for a
+ * while, but it never underpays for long.
  */
 import type { TaskEntry } from '../attempts.ts'
-import { isShort, type EntryHandles } from './dispatcher-host.ts'
-import { phaseOf, thingOf, thingsOf } from '../phase.ts'
-import { isPaying, taskIn, type Attempt, type Task } from '../task.ts'
+import { isBudgetExceeded, type EntryHandles } from './dispatcher-host.ts'
+import { phaseOf, resourceIdOf, createdResources } from '../phase.ts'
+import { hasMatchingReservation, parseTask, type Attempt, type Task } from '../task.ts'
 import type { Spend } from '../new-task.ts'
 
-/** The steps that a node has to take for an attempt: `settle` and `refund` close a reservation, `pay` and `return` do without one. */
-interface Due {
+/**
+ * An accounting step that a node owes for an attempt. `settle` and `refund` close a reservation; `pay` and `return`
+ * work without one.
+ */
+interface Adjustment {
   readonly attempt: Attempt
   readonly kind: 'settle' | 'refund' | 'pay' | 'return'
 }
 
-/** The number of things to pay for: those that exist, and of a cost that does not come back also those that were undone. */
-function thingsToPay(task: Task, isDone: boolean): number {
+/** Counts the resources to pay for: those that exist and, if the cost is non-refundable, those that were undone. */
+function countBillableResources(task: Task, isDone: boolean): number {
   const isKept = task.settings.spend?.keep === true
-  const undone = task.attempts.filter((one) => one.isUndone && (isKept || !one.isRemoved))
-  const names = new Set(undone.map((one) => `${one.round} ${thingOf(task, one)}`))
-  // A person may have said that it is done, without a receipt.
-  return names.size + Math.max(isDone ? 1 : 0, thingsOf(task).length)
+  const undone = task.attempts.filter((attempt) => attempt.isUndone && (isKept || !attempt.isRemoved))
+  const names = new Set(undone.map((attempt) => `${attempt.round} ${resourceIdOf(task, attempt)}`))
+  // An operator may have declared the task done without a receipt.
+  return names.size + Math.max(isDone ? 1 : 0, createdResources(task).length)
 }
 
-function duesOf(task: Task, node: string): readonly Due[] {
+function adjustmentsFor(task: Task, node: string): readonly Adjustment[] {
   const { attempts } = task
   if (!attempts.some(({ payer, reserved }) => payer !== undefined || reserved !== undefined)) return []
   const { kind } = phaseOf(task)
   const isOver = kind === 'done' || kind === 'dropped'
-  const things = thingsToPay(task, kind === 'done')
-  const dues: Due[] = []
-  const add = (due: Due['kind'], attempt: Attempt): void => {
-    if (attempt.payer === node) dues.push({ kind: due, attempt })
+  const billable = countBillableResources(task, kind === 'done')
+  const adjustments: Adjustment[] = []
+  const add = (action: Adjustment['kind'], attempt: Attempt): void => {
+    if (attempt.payer === node) adjustments.push({ kind: action, attempt })
   }
   const paid = attempts
-    .filter((one) => one.paid !== undefined)
-    .toSorted((one, other) => Number(one.isRemoved) - Number(other.isRemoved))
-  for (const one of paid.slice(things)) add('return', one)
-  let missing = things - paid.length
-  for (const one of attempts.toReversed()) {
-    if (one.reserved === undefined || one.isSettled) continue
-    if (isPaying(one, task) && missing > 0) {
+    .filter((attempt) => attempt.paid !== undefined)
+    .toSorted((a, b) => Number(a.isRemoved) - Number(b.isRemoved))
+  for (const attempt of paid.slice(billable)) add('return', attempt)
+  let missing = billable - paid.length
+  for (const attempt of attempts.toReversed()) {
+    if (attempt.reserved === undefined || attempt.isSettled) continue
+    if (hasMatchingReservation(attempt, task) && missing > 0) {
       missing -= 1
-      add('settle', one)
-    } else if (isOver || !isPaying(one, task)) add('refund', one)
+      add('settle', attempt)
+    } else if (isOver || !hasMatchingReservation(attempt, task)) add('refund', attempt)
   }
-  const makers = attempts.filter((one) => {
-    const isOpen = one.reserved !== undefined && !one.isSettled
-    return one.end?.kind === 'done' && one.payer !== undefined && one.paid === undefined && !isOpen
+  const creators = attempts.filter((attempt) => {
+    const isOpen = attempt.reserved !== undefined && !attempt.isSettled
+    return attempt.end?.kind === 'done' && attempt.payer !== undefined && attempt.paid === undefined && !isOpen
   })
-  for (const one of makers.slice(0, Math.max(0, missing))) add('pay', one)
-  return dues
+  for (const attempt of creators.slice(0, Math.max(0, missing))) add('pay', attempt)
+  return adjustments
 }
 
-/** Whether this node has to pay for the task, or gets something back. */
+/** Reports whether this node owes a payment or is due a refund for the task. */
 export function isUnbalanced(task: Task, node: string): boolean {
-  return duesOf(task, node).length > 0
+  return adjustmentsFor(task, node).length > 0
 }
 
-/** Does what this node has to do. A payment stays due while its budget has too few rights here. */
-export function balance(tx: EntryHandles, entry: TaskEntry, node: string): void {
+/**
+ * Applies this node's outstanding adjustments. A payment remains due while the budget has too few rights on this node.
+ */
+export function balanceCharges(tx: EntryHandles, entry: TaskEntry, node: string): void {
   const record = entry.read()
-  const task = record && taskIn(record)
+  const task = record && parseTask(record)
   if (task === undefined) return
-  for (const { kind, attempt } of duesOf(task, node)) {
+  for (const { kind, attempt } of adjustmentsFor(task, node)) {
     const charge = kind === 'return' ? attempt.paid : (attempt.spend ?? task.settings.spend)
     if (charge === undefined) continue
-    const paid = carryOut(tx, kind, attempt.reserved, charge)
+    const paid = applyAdjustment(tx, kind, attempt.reserved, charge)
     if (paid !== undefined) entry.set({ attempts: { [attempt.id]: { paid: paid ? [{ ...charge }] : [] } } })
   }
 }
 
-/** Returns whether the charge stands now, or undefined if nothing could be done. */
-function carryOut(
+/** Returns whether the attempt is charged afterwards, or undefined if the adjustment could not be made. */
+function applyAdjustment(
   tx: EntryHandles,
-  kind: Due['kind'],
+  kind: Adjustment['kind'],
   reserved: string | undefined,
   { budget, amount }: Spend,
 ): boolean | undefined {
   if (kind === 'return') {
-    // Of a budget that refills, the id of a reservation ends with its period.
+    // For a periodic budget, the reservation id ends with the period.
     const [, period] = reserved?.split('@') ?? []
     tx.budget(period === undefined ? budget : `${budget}@${period}`).reimburse(amount)
     return false
   }
   const handle = tx.budget(budget)
-  // Somebody may have given the reservation back by hand.
+  // An operator may have refunded the reservation manually.
   const isOpen = reserved !== undefined && kind !== 'pay' && Object.hasOwn(handle.get().value.reservations, reserved)
   if (kind === 'refund') {
     if (isOpen) handle.refund(reserved)
@@ -98,12 +105,14 @@ function carryOut(
     else handle.spend(amount)
     return true
   } catch (error) {
-    if (isOpen || !isShort(error)) throw error
+    if (isOpen || !isBudgetExceeded(error)) throw error
     return undefined
   }
 }
 
-/** Reserves the amount, unless one of the earlier reservations is open. Returns the id of the new one. */
+/**
+ * Reserves the amount, unless one of the `earlier` reservations is still open. Returns the id of the new reservation.
+ */
 export function reserveOnce(
   tx: EntryHandles,
   { budget, amount }: Spend,

@@ -1,22 +1,23 @@
 /**
- * The inputs and outputs of the task dispatcher. It has no clock, timer, disk, network or promise of its own. The driver of a node and the
- * simulator carry out the same outputs.
+ * The inputs and outputs of the task dispatcher. The dispatcher uses no clock, timer, disk, network or promise of its
+ * own, so a node's driver and the simulator execute the same outputs.
  *
- * An operation is a generator. It yields an output when it cannot go on before something has happened outside, and the driver passes what came
- * of it back in. So the place where an operation stands is its state. A process that dies forgets its operations, and nothing else.
+ * Each operation is a generator. It yields an output when it has to wait for an external event, and the driver resumes
+ * it with the result. The state of an operation is thus its position in the generator. A crash loses the operations in
+ * progress and nothing else.
  */
 import type { Fields } from '../../base/value.ts'
 import type { SkeinError } from '../../base/errors.ts'
 import type { Dot, OriginId } from '../../crdt/dot.ts'
 import type { BudgetState } from '../../crdt/types/budget.ts'
-import type { Claims } from '../claims.ts'
+import type { TaskLocks } from '../claims.ts'
 import type { ArbiterRequest } from '../fleet-arbiter.ts'
 import type { TaskEntry } from '../attempts.ts'
 import type { Clocks, TaskIndexHost } from '../task-index.ts'
-import type { Ending, Task } from '../task.ts'
+import type { AttemptEnd, Task } from '../task.ts'
 import type { NewTask } from '../new-task.ts'
 
-/** The entries that the dispatcher reads and writes. The handles of a node fit. */
+/** The entries that the dispatcher reads and writes. A node's handles satisfy this interface. */
 export interface EntryHandles {
   record(key: string): RecordEntry
   budget(key: string): BudgetEntry
@@ -43,86 +44,92 @@ interface BudgetEntry {
   reimburse(amount: number): unknown
 }
 
-/** A transaction that is applied here. `stored` and `reached` tell what becomes of it. */
+/** A locally applied transaction. Yield `stored` or `reached` to wait until it is durable or replicated. */
 export interface AppliedTransaction<T = unknown> {
   readonly result: T
   readonly changed: boolean
   readonly dot: Dot | undefined
 }
 
-/** A space, and the agent in whose name is written there. */
+/** A space, with the agent to which writes are attributed. */
 export interface WritingSpace<Tx extends EntryHandles> extends EntryHandles {
   readonly name: string
   readonly agent: string
   has(key: string, type?: string): boolean
-  /** Throws a `SkeinError` if the node cannot write now, or if `work` does. Then nothing is written. */
+  /** Throws a `SkeinError`, and writes nothing, if the node cannot write at present or if `work` throws one. */
   transact<T>(work: (tx: Tx) => T): AppliedTransaction<T>
 }
 
-/** What an operation needs before it goes on. The comments tell what the driver passes back in. */
+/** What an operation waits for. Each comment states when the driver resumes the operation. */
 export type DispatcherOutput =
-  /** The transaction is on the disk. Throws if the store has failed. */
+  /** The transaction is on disk. Throws if the store has failed. */
   | { readonly kind: 'stored'; readonly write: AppliedTransaction }
-  /** All living members have the transaction, or the time is over. */
+  /** All live members have the transaction, or `mostMs` has elapsed. */
   | { readonly kind: 'reached'; readonly write: AppliedTransaction; readonly mostMs: number }
-  /** The time is over. */
+  /** The delay has elapsed. */
   | { readonly kind: 'time'; readonly ms: number }
-  /** This node has what a living member has, or soon if there is none. It has stood still, or was away, for the time with this number. */
+  /**
+   * This node has caught up with a live member, or a short time has passed if there is none. `absence` numbers the
+   * period in which the node was stalled or disconnected.
+   */
   | { readonly kind: 'news'; readonly absence: number }
-  /** `wake` was called for the waiter, the time is over, or the caller has gone. */
+  /** `wake` was called for the waiter, `mostMs` has elapsed, or the caller has aborted. */
   | {
       readonly kind: 'turn'
       readonly waiter: object
       readonly mostMs: number
       readonly signal: AbortSignal | undefined
     }
-  /** The reply of the arbiter. Throws `noAnswer` if there is none. */
+  /** The arbiter has responded. Throws `noAnswer` if it does not. */
   | ArbiterRequest
 
 export type DispatcherOperation<T> = Generator<DispatcherOutput, T, unknown>
 
-/** Yields one output. `T` is the type of what comes back for it. */
+/** Yields one output and returns its result, of type `T`. */
 export function* ask<T = unknown>(output: DispatcherOutput): DispatcherOperation<T> {
   return (yield output) as T
 }
 
-/** `found`: the provider had the thing already. */
-export type TaskEnd = Ending['kind'] | 'found' | 'lost'
+/** How an attempt ended. `found` means that the resource already existed at the provider. */
+export type TaskEnd = AttemptEnd['kind'] | 'found' | 'lost'
 
-/** The dispatcher reads these facts at once, and tells its reports without waiting for an answer. */
+/** The dispatcher's view of its node. Queries are synchronous, and notifications do not wait for a response. */
 export interface DispatcherHost<Tx extends EntryHandles> extends TaskIndexHost {
-  /** The space, written to by the node itself. */
+  /** The space, with writes attributed to the node itself. */
   readonly space: WritingSpace<Tx>
-  /** Of the space. */
+  /** The generation of the space. */
   readonly generation: number
-  /** The node as the writer of its changes. It may be the same one after a restart. */
+  /** The origin under which the node writes. It may be reused after a restart. */
   readonly origin: OriginId
-  /** An origin that no other run of the node has had. */
+  /** An origin that is unique to this run of the node. */
   readonly run: OriginId
   clocks(): Clocks
   isMember(node: string): boolean
   /** Throws `arbiter_missing`, `arbiter_differs` or `arbiter_unfit` if this node may not do exclusive work. */
-  claims(): Claims
-  /** Each member that may hold the space has this on its disk, also one that is away. */
+  claims(): TaskLocks
+  /** Reports whether every member that may replicate the space, including unreachable ones, has the delta on disk. */
   hasEverywhere(dot: Dot): boolean
-  /** The flag that stops effects of this name. */
+  /** Returns the flag that pauses effects of this name, if any. */
   pauseOf(name: string): string | undefined
   /** Adds a task, or a schedule. */
   add(entry: TaskEntry, task: NewTask): boolean
   /** Adds the runs of a schedule that are due. */
   addRuns(entry: TaskEntry, isExclusive: boolean): void
-  /** Carries out an operation that nobody waits for, after the present step. Its errors are dropped: a later look makes up for it. */
+  /**
+   * Runs an operation in the background after the current step. Its errors are ignored, because a later scan repeats
+   * the work.
+   */
   start(operation: DispatcherOperation<unknown>): void
   wake(waiter: object): void
-  /** A task was written, or read from the disk. */
+  /** Called when a task is written or loaded from disk. */
   seen(key: string, task: Task | undefined): unknown
-  /** An attempt ended, or was lost. */
+  /** Called when an attempt ends or is lost. */
   ended(key: string, end: TaskEnd): void
-  /** A task was given to a worker after it had waited for so long. */
+  /** Called when a task is assigned to a worker, with the time that it spent queued. */
   taken(name: string, waitedMs: number): void
 }
 
-/** Did a budget have too few rights on this node? */
-export function isShort(error: unknown): error is SkeinError {
+/** Reports whether the error means that a budget has too few rights on this node. */
+export function isBudgetExceeded(error: unknown): error is SkeinError {
   return (error as Partial<SkeinError> | undefined)?.code === 'budget_exceeded'
 }

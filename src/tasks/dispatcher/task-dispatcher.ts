@@ -1,21 +1,23 @@
 /**
- * The tasks of one space on one node, and the workers that want them. Everybody who works through the node takes tasks here.
+ * The task dispatcher of one space on one node. It matches ready tasks with the workers that are connected to the node,
+ * begins and finishes their attempts, and detects expired leases.
  *
- * The dispatcher is pure: see `dispatcher-host.ts`. A node drives it in `src/node/tasks/space-tasks.ts`, and the simulator in `test/simulation/dispatcher-driver.ts`.
+ * The dispatcher is pure: see `dispatcher-host.ts`. A node drives it in `src/node/tasks/space-tasks.ts`, and the
+ * simulator in `test/simulation/dispatcher-driver.ts`.
  */
 import { SkeinError, type ErrorCode } from '../../base/errors.ts'
 import { renewAfter } from '../../base/lease.ts'
 import type { Value } from '../../base/value.ts'
 import { nodeOf } from '../../crdt/dot.ts'
-import { beginAttempt, loseAttempt, renewAttempt, takeOver, writeForAttempt, type HeldClaim } from '../attempts.ts'
-import { balance, reserveOnce } from './charges.ts'
+import { beginAttempt, loseAttempt, renewAttempt, takeOver, writeForAttempt, type HeldLock } from '../attempts.ts'
+import { balanceCharges, reserveOnce } from './charges.ts'
 import { addStep } from '../decisions.ts'
-import { holderOf, phaseOf, unfinishedIn } from '../phase.ts'
-import { refuseSecrets } from '../secrets.ts'
-import { TaskIndex, type Clocks, type Loss, type Untaken } from '../task-index.ts'
+import { holderOf, phaseOf, unfinishedAttempt } from '../phase.ts'
+import { rejectSecrets } from '../secrets.ts'
+import { TaskIndex, type Clocks, type ExpiredLease, type UntakenTasks } from '../task-index.ts'
 import type { BeginOptions, NextOptions, Outcome, TakenTask } from '../task-operations.ts'
-import { entryOfTask, idOfTask, isOfSystem, taskName, type Attempt, type Ending, type Task } from '../task.ts'
-import { confirmation, finishAttempt, isOrphan, takenTask, uniqueName } from '../worker-requests.ts'
+import { entryOfTask, idOfTask, isSystemTaskId, taskName, type Attempt, type AttemptEnd, type Task } from '../task.ts'
+import { confirmationMode, finishAttempt, isOrphan, takenTask, attemptIdSuffix } from '../worker-requests.ts'
 import { ask } from './dispatcher-host.ts'
 import type {
   DispatcherHost,
@@ -26,13 +28,13 @@ import type {
 } from './dispatcher-host.ts'
 import { ExclusiveTasks } from './exclusive-tasks.ts'
 import { FailingAgents } from './failing-agents.ts'
-import { Rates } from './rates.ts'
+import { RateLimiter } from './rates.ts'
 import { Settlement } from './settlement.ts'
-import { entryIn } from './task-entry.ts'
+import { openTaskEntry } from './task-entry.ts'
 import type { NewTask } from '../new-task.ts'
 
-/** Errors that every task would meet. */
-const ofTheNode: readonly ErrorCode[] = [
+/** Errors that concern the whole node, so that every other task would fail in the same way. */
+const nodeWideErrors: readonly ErrorCode[] = [
   'closed',
   'space_deleted',
   'store_full',
@@ -41,56 +43,72 @@ const ofTheNode: readonly ErrorCode[] = [
   'invalid_argument',
 ]
 
-/** If the dispatcher was not called for so long, the process or its host was suspended while other nodes went on. A guess. */
-const stoodStillMs = 1_500
-/** How long a node waits for the attempt of another one that was offered the task first. A guess: several times the way there. */
+/**
+ * A gap this long between calls means that the process or its host was suspended while other nodes continued. Untuned.
+ */
+const stallThresholdMs = 1_500
+/**
+ * How long a node waits for a competing attempt from a node that was offered the task first. Untuned: several one-way
+ * network delays.
+ */
 const confirmMs = 40
-/** How long an effect waits until the living nodes have its attempt, and then for one that began it too. With 250 ms, busy hosts did things twice. */
-const reachMs = 3_000
-/** How long a worker may take to connect again, beside the time until its next sign of life. A guess: clients dial again within a second. */
+/**
+ * How long an effect waits for its attempt to reach the live nodes, and then for a competing attempt to yield. At 250
+ * ms, busy hosts produced duplicates.
+ */
+const replicationTimeoutMs = 3_000
+/**
+ * Time allowed for a worker to reconnect, on top of its heartbeat interval. Untuned: clients redial within a second.
+ */
 const reconnectMs = 3_000
-/** How often an effect that is paused is tried again. */
-const pausedOutsideMs = 1_000
-/** How long a task waits that its budget was too small for. Rights of other nodes usually arrive sooner. A guess. */
-const unpaidMs = 500
-/** For so long a node whose budget was too small asks for no exclusive task that spends from it. A guess: seldom enough for a fleet that waits for money. */
-const shortMs = 10_000
+/** Retry interval for a paused effect. */
+const pausedRetryMs = 1_000
+/** Retry delay for a task that its budget could not cover. Untuned: rights from other nodes usually arrive sooner. */
+const underfundedRetryMs = 500
+/**
+ * After a budget falls short, the node requests no lock for exclusive tasks that spend from it for this long. Untuned:
+ * long enough to keep requests rare while a fleet waits for funds.
+ */
+const shortfallBackoffMs = 10_000
 
-type Taking = Pick<NextOptions, 'leaseMs' | 'versions' | 'isRemote'>
-type Taken = DispatcherOperation<TakenTask | undefined>
+type TakeOptions = Pick<NextOptions, 'leaseMs' | 'versions' | 'isRemote'>
+type TakeOperation = DispatcherOperation<TakenTask | undefined>
 
 interface Waiter<Tx extends EntryHandles> {
   readonly space: WritingSpace<Tx>
   readonly names: readonly string[]
   readonly taking: NextOptions
-  /** The attempt that has begun for it. */
-  begun: Taken | undefined
+  /** The attempt that has been started for this waiter. */
+  begun: TakeOperation | undefined
 }
 
 export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   readonly index: TaskIndex
   readonly exclusive: ExclusiveTasks
-  readonly rates: Rates
+  readonly rates: RateLimiter
   readonly failing: FailingAgents = new FailingAgents()
   readonly #host: DispatcherHost<Tx>
   readonly #settlement: Settlement
   readonly #node: string
   /** By task name. */
   readonly #waiters = new Map<string, Set<Waiter<Tx>>>()
-  /** By budget: the amount that could not be reserved here lately. */
-  readonly #short = new Map<string, { readonly amount: number; readonly why: string; readonly untilMs: number }>()
-  /** Keys written while the tasks are being read, so that an older state does not replace a newer one. */
+  /** For each budget, the amount that this node recently failed to reserve. */
+  readonly #shortfalls = new Map<string, { readonly amount: number; readonly why: string; readonly untilMs: number }>()
+  /** Keys written while tasks are being loaded, so that a stale loaded state does not overwrite a newer one. */
   #written: Set<string> | undefined
-  /** Tasks whose workers ended with an earlier run of this node. */
+  /** Tasks whose workers exited with an earlier run of this node. */
   #orphans: string[] = []
-  #begun = 0
+  #attemptCount = 0
   #isEnded = false
   #isServing = false
-  #isLooking = false
+  #isScanning = false
   #lastMs: number
-  /** How often this node was away. Others may have done its tasks, so it goes on when it has news since the last time. */
+  /**
+   * Counts this node's absences: its start and each stall. Other nodes may have done its tasks meanwhile, so it
+   * proceeds only once it has caught up since the latest absence.
+   */
   #absences = 1
-  #newsOf = 0
+  #caughtUpTo = 0
 
   constructor(host: DispatcherHost<Tx>) {
     this.#host = host
@@ -99,23 +117,23 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     this.exclusive = new ExclusiveTasks(host)
     this.#settlement = new Settlement(host)
     this.index = new TaskIndex(host, this.#node)
-    this.rates = new Rates(host)
+    this.rates = new RateLimiter(host)
     host.start(this.current())
   }
 
-  // Inputs that nobody waits for.
+  // Notifications from the driver.
 
-  /** The tasks are about to be read from the disk. Call `loaded` for each, and then `hasLoaded`. */
+  /** Starts loading tasks from disk. Call `loaded` for each task, and then `hasLoaded`. */
   load(): void {
     this.#written = new Set()
   }
 
-  /** Returns false if the task was written since the reading began. */
+  /** Indexes a loaded task. Returns false if the task was written after loading began. */
   loaded(key: string, task: Task | undefined): boolean {
     if (this.#written?.has(key) === true) return false
-    this.#look(key, task)
+    this.#indexTask(key, task)
     if (task === undefined) return true
-    const attempt = unfinishedIn(task)
+    const attempt = unfinishedAttempt(task)
     if (attempt !== undefined && isOrphan(attempt, this.#host.run)) this.#orphans.push(key)
     this.#settlement.loaded(key, task)
     return true
@@ -123,15 +141,15 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
 
   hasLoaded(): void {
     this.#written = undefined
-    for (const key of this.#orphans.splice(0)) this.#lose(key)
+    for (const key of this.#orphans.splice(0)) this.#markLost(key)
   }
 
-  /** A delta changed these tasks. */
+  /** Processes the tasks that a delta has changed. */
   changed(keys: Iterable<string>): void {
     for (const key of keys) {
       this.#written?.add(key)
       const task = this.#host.read(key)
-      this.#look(key, task)
+      this.#indexTask(key, task)
       this.#settlement.changed(key, task)
       const name = taskName(key)
       if (!this.failing.hasAsked(key, name) || (task !== undefined && phaseOf(task).kind === 'asking')) continue
@@ -139,40 +157,40 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
       this.index.refresh(name)
     }
     if (this.#isCurrent()) this.#serve()
-    else this.#lookSoon()
+    else this.#scheduleScan()
   }
 
-  #look(key: string, task: Task | undefined): void {
+  #indexTask(key: string, task: Task | undefined): void {
     this.index.changed(key, this.#clocks, task)
     this.#host.seen(key, task)
   }
 
-  /** Something may still have to be done for the task, by somebody or by this node. */
+  /** Reports whether the task may still need work, or this node has yet to balance its charges. */
   isUnfinished(key: string): boolean {
     return this.index.knows(key) || this.#settlement.owes(key)
   }
 
-  /** Some time has passed. Call it four times a second. */
+  /** Advances timers. Call it four times a second. */
   tick(): void {
-    // While this node waits for news, it has not stood still again.
+    // Record the time, so that waiting to catch up is not mistaken for another stall.
     this.#isCurrent()
     const { steadyMs } = this.#clocks
     this.#settlement.again(steadyMs)
     for (const name of [...this.failing.returned(steadyMs), ...this.rates.again()]) this.index.refresh(name)
-    this.#lookSoon()
+    this.#scheduleScan()
   }
 
-  /** Tasks that nobody takes, and that no program at this node waits for. */
-  untaken(): readonly Untaken[] {
+  /** Returns the tasks that no worker takes and that no worker on this node is waiting for. */
+  untaken(): readonly UntakenTasks[] {
     return this.index.untaken(this.#clocks).filter(({ name }) => !this.#waiters.has(name))
   }
 
-  /** The node closes, or the space was deleted or replaced. The driver ends all waits. */
+  /** Stops the dispatcher when the node closes or the space is deleted or replaced. The driver cancels all waits. */
   end(): void {
     this.#isEnded = true
   }
 
-  // Operations of workers.
+  // Worker operations.
 
   *add(
     space: WritingSpace<Tx>,
@@ -180,7 +198,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     task: NewTask,
     { for: workflow }: BeginOptions,
   ): DispatcherOperation<boolean> {
-    const key = keyOf(id)
+    const key = requireTaskKey(id)
     if (workflow !== undefined) this.#checkAuthor(space, workflow.id, workflow.attempt)
     if (task.exclusive === true) this.#host.claims()
     const write = space.transact((tx) => this.#add(tx, key, task, workflow))
@@ -189,24 +207,25 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   }
 
   #add(tx: Tx, key: string, task: NewTask, workflow: BeginOptions['for']): boolean {
-    const entry = entryIn(tx, key)
+    const entry = openTaskEntry(tx, key)
     const isNew =
       workflow === undefined
         ? this.#host.add(entry, task)
-        : addStep(entryIn(tx, keyOf(workflow.id)), workflow.attempt, entry, task)
-    // The write has refused an input that is too large, which would take long to search. A secret ends the transaction.
-    refuseSecrets(task.input)
+        : addStep(openTaskEntry(tx, requireTaskKey(workflow.id)), workflow.attempt, entry, task)
+    // Scan for secrets after the write, which has already rejected an oversized input that would be slow to scan. A
+    // secret aborts the transaction.
+    rejectSecrets(task.input)
     return isNew
   }
 
-  /** Adds the task, unless it exists, and begins an attempt if that is possible now. */
-  *begin(space: WritingSpace<Tx>, id: string, task: NewTask, options: BeginOptions): Taken {
+  /** Adds the task unless it exists, and begins an attempt if one is possible now. */
+  *begin(space: WritingSpace<Tx>, id: string, task: NewTask, options: BeginOptions): TakeOperation {
     yield* this.current()
-    const key = keyOf(id)
+    const key = requireTaskKey(id)
     const { for: workflow } = options
     if (workflow !== undefined) this.#checkAuthor(space, workflow.id, workflow.attempt)
     if (task.exclusive === true) this.#host.claims()
-    // Workers that wait must not get the task first.
+    // Keep waiting workers from taking the task first.
     this.#isServing = true
     let write: AppliedTransaction<boolean>
     try {
@@ -217,15 +236,15 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     const added = this.#host.read(key)
     const { state, why } =
       added === undefined ? { state: 'blocked', why: undefined } : this.index.placeOf(key, added, this.#clocks)
-    // A reason means that the task was postponed. The cause may be over by then.
+    // A `why` means that the task was postponed, and the cause may have passed since.
     const isDue = added !== undefined && phaseOf(added).kind === 'open' && (state === 'ready' || why !== undefined)
     const mayBegin = isDue && this.index.isFor(key, options.versions) && this.#mayTake(space, taskName(key))
     const begun = mayBegin ? this.#begin(space, key, options) : undefined
-    return yield* begun ?? nothing(write)
+    return yield* begun ?? noTask(write)
   }
 
-  /** The next task that the worker can do, if there is one by the end of its wait. */
-  *next(space: WritingSpace<Tx>, names: readonly string[], options: NextOptions): Taken {
+  /** Begins an attempt at the next task that the worker can do. Returns undefined if there is none within `waitMs`. */
+  *next(space: WritingSpace<Tx>, names: readonly string[], options: NextOptions): TakeOperation {
     yield* this.current()
     const { waitMs = 0, signal } = options
     signal?.throwIfAborted()
@@ -233,21 +252,21 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     for (;;) {
       if (this.#isEnded) return undefined
       const leftMs = untilMs - this.#clocks.steadyMs
-      const beginning = this.#take(space, names, options, waitMs === 0)
-      if (beginning === undefined && leftMs <= 0) return undefined
-      const taken = yield* beginning ?? this.#wait({ space, names, taking: options, begun: undefined }, leftMs, signal)
+      const operation = this.#take(space, names, options, waitMs === 0)
+      if (operation === undefined && leftMs <= 0) return undefined
+      const taken = yield* operation ?? this.#wait({ space, names, taking: options, begun: undefined }, leftMs, signal)
       if (taken !== undefined || signal?.aborted === true) return taken
     }
   }
 
-  /** A sign of life. */
+  /** Records a heartbeat, which renews the attempt's lease. */
   *keep(space: WritingSpace<Tx>, id: string, attempt: string, note?: Value): DispatcherOperation<void> {
-    yield* this.#mayWrite(space, id, attempt)
-    const write = space.transact((tx) => renewAttempt(entryIn(tx, keyOf(id)), attempt, note))
+    yield* this.#checkWrite(space, id, attempt)
+    const write = space.transact((tx) => renewAttempt(openTaskEntry(tx, requireTaskKey(id)), attempt, note))
     yield* ask({ kind: 'stored', write })
   }
 
-  /** A write that is sent again under the same `request` is made once. */
+  /** Runs a transaction on behalf of an attempt. Retries with the same `request` id are applied only once. */
   *write(
     space: WritingSpace<Tx>,
     id: string,
@@ -255,9 +274,9 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     work: (tx: Tx) => void,
     request?: string,
   ): DispatcherOperation<void> {
-    yield* this.#mayWrite(space, id, attempt)
+    yield* this.#checkWrite(space, id, attempt)
     const write = space.transact((tx) => {
-      if (writeForAttempt(entryIn(tx, keyOf(id)), attempt, request)) work(tx)
+      if (writeForAttempt(openTaskEntry(tx, requireTaskKey(id)), attempt, request)) work(tx)
     })
     yield* ask({ kind: 'stored', write })
   }
@@ -271,106 +290,109 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   ): DispatcherOperation<void> {
     yield* this.current()
     this.#checkAuthor(space, id, attempt)
-    const key = keyOf(id)
-    // The outcome of an effect tells what exists outside, so it is recorded in any case.
-    if (this.#host.read(key)?.settings.effect === undefined) yield* this.#checkClaim(key, attempt)
+    const key = requireTaskKey(id)
+    // The outcome of an effect describes external state, so it is recorded even if the lock was lost.
+    if (this.#host.read(key)?.settings.effect === undefined) yield* this.#checkLock(key, attempt)
     const writer = { agent: space.agent, nowMs: this.#clocks.wallMs }
     const write = space.transact((tx) => {
-      const entry = entryIn(tx, key)
+      const entry = openTaskEntry(tx, key)
       const { end, isFirst } = finishAttempt(entry, attempt, outcome, writer)
-      balance(tx, entry, this.#node)
+      balanceCharges(tx, entry, this.#node)
       if (isFirst) work?.(tx)
       return end
     })
-    if (write.changed) this.#count(space, key, attempt, write.result, outcome)
+    if (write.changed) this.#recordOutcome(space, key, attempt, write.result, outcome)
     yield* ask({ kind: 'stored', write })
     if (this.#isExclusive(key)) this.#host.start(this.exclusive.ended(key, write))
   }
 
   /**
-   * The connection of a worker has closed. If it lives, it connects again and shows a sign of life in time. Otherwise others get the task before
-   * its lease ends. An effect may still act outside, and an exclusive task must not be done by two, so those keep their whole lease.
+   * Handles the loss of a worker's connection. A live worker reconnects and sends a heartbeat in time; otherwise the
+   * task is reassigned before its lease expires. Effects and exclusive tasks keep their full lease, because an effect
+   * may still act externally and an exclusive task must not run twice at once.
    */
   *left(id: string, attempt: string): DispatcherOperation<void> {
-    const key = keyOf(id)
+    const key = requireTaskKey(id)
     const { settings, attempts } = this.#host.read(key) ?? {}
-    const held = attempts?.find((one) => one.id === attempt && one.end === undefined)
-    if (held === undefined || settings?.effect !== undefined || settings?.exclusive === true) return
-    yield* ask({ kind: 'time', ms: renewAfter * held.leaseMs + reconnectMs })
+    const running = attempts?.find((candidate) => candidate.id === attempt && candidate.end === undefined)
+    if (running === undefined || settings?.effect !== undefined || settings?.exclusive === true) return
+    yield* ask({ kind: 'time', ms: renewAfter * running.leaseMs + reconnectMs })
     yield* this.current()
-    this.#lose(key, held)
+    this.#markLost(key, running)
   }
 
   *release(id: string, from: string): DispatcherOperation<void> {
-    const key = keyOf(id)
+    const key = requireTaskKey(id)
     const task = this.#host.read(key)
     if (task?.permit !== undefined && task.permit === from) {
-      const write = this.#host.space.transact((tx) => entryIn(tx, key).unset([['permit']]))
+      const write = this.#host.space.transact((tx) => openTaskEntry(tx, key).unset([['permit']]))
       yield* ask({ kind: 'stored', write })
       return
     }
     if (task?.settings.exclusive !== true) {
-      const why = task === undefined ? 'there is no such task' : 'it is not exclusive, so nobody has to release it'
-      throw new SkeinError('not_found', `${id}: ${why}`, { id })
+      const reason = task === undefined ? 'there is no such task' : 'it is not exclusive, so nobody has to release it'
+      throw new SkeinError('not_found', `${id}: ${reason}`, { id })
     }
     yield* this.exclusive.release(key, from)
     this.index.changed(key, this.#clocks)
   }
 
-  // News: what a node that stood still does not know.
+  // Catching up after a stall.
 
   /**
-   * If this node was suspended, others may have counted its attempts as lost and begun new ones. So before it takes a task or writes to
-   * one, it waits for their changes.
+   * Waits until this node has caught up with its peers. While it was suspended, they may have declared its attempts
+   * lost and begun new ones, so it must receive their changes before it takes a task or writes to one.
    */
   *current(): DispatcherOperation<void> {
     while (!this.#isCurrent()) {
       const absence = this.#absences
       yield* ask({ kind: 'news', absence })
-      this.#newsOf = Math.max(this.#newsOf, absence)
+      this.#caughtUpTo = Math.max(this.#caughtUpTo, absence)
     }
   }
 
   #isCurrent(): boolean {
     const { steadyMs } = this.#clocks
-    if (steadyMs - this.#lastMs > stoodStillMs) this.#absences += 1
+    if (steadyMs - this.#lastMs > stallThresholdMs) this.#absences += 1
     this.#lastMs = steadyMs
-    return this.#newsOf === this.#absences
+    return this.#caughtUpTo === this.#absences
   }
 
-  #lookSoon(): void {
-    if (!this.#isLooking) this.#host.start(this.#lookAround())
-    this.#isLooking = true
+  #scheduleScan(): void {
+    if (!this.#isScanning) this.#host.start(this.#scan())
+    this.#isScanning = true
   }
 
-  /** Does what is due, once this node has news. */
-  *#lookAround(): DispatcherOperation<void> {
+  /** Once this node has caught up, expires leases, adds due schedule runs and serves waiting workers. */
+  *#scan(): DispatcherOperation<void> {
     try {
       yield* this.current()
     } finally {
-      this.#isLooking = false
+      this.#isScanning = false
     }
     if (this.#isEnded) return
     for (const loss of this.index.due(this.#clocks)) {
       const attempt = this.#host.read(loss.key)?.attempts.find(({ id }) => id === loss.attempt.id)
       const isElsewhere = attempt?.node !== undefined && attempt.node !== this.#node
-      if (isElsewhere) this.#host.start(this.#succeed(loss.key, attempt))
-      else this.#lose(loss.key, loss.attempt)
+      if (isElsewhere) this.#host.start(this.#takeOver(loss.key, attempt))
+      else this.#markLost(loss.key, loss.attempt)
     }
     for (const key of this.index.runs.splice(0)) this.#host.start(this.#addRuns(key))
     this.#serve()
   }
 
-  /** With an arbiter, one side of a cut does the runs, also if both add them. */
+  /** With an arbiter the runs are exclusive, so only one side of a partition executes them even if both add them. */
   *#addRuns(key: string): DispatcherOperation<void> {
-    const write = this.#host.space.transact((tx) => this.#host.addRuns(entryIn(tx, key), this.exclusive.hasArbiter))
+    const write = this.#host.space.transact((tx) =>
+      this.#host.addRuns(openTaskEntry(tx, key), this.exclusive.hasArbiter),
+    )
     yield* ask({ kind: 'stored', write })
   }
 
   // Taking a task.
 
-  /** Resumes with the next task, or with nothing after that time, and when another node was faster. */
-  *#wait(waiter: Waiter<Tx>, mostMs: number, signal: AbortSignal | undefined): Taken {
+  /** Waits for the next task. Returns undefined on timeout, or if another node took the task first. */
+  *#wait(waiter: Waiter<Tx>, mostMs: number, signal: AbortSignal | undefined): TakeOperation {
     for (const name of waiter.names) {
       const waiters = this.#waiters.get(name)
       if (waiters === undefined) this.#waiters.set(name, new Set([waiter]))
@@ -378,7 +400,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     }
     yield* ask({ kind: 'turn', waiter, mostMs, signal })
     this.#forget(waiter)
-    return yield* waiter.begun ?? nothing()
+    return yield* waiter.begun ?? noTask()
   }
 
   #forget(waiter: Waiter<Tx>): void {
@@ -389,7 +411,8 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   }
 
   #serve(): void {
-    // A task that begins here changes its record, which calls this again. Its waiter must not get a second one.
+    // Beginning an attempt changes the task's record, which re-enters this method. The waiter must not get a second
+    // task.
     if (this.#isServing || this.#waiters.size === 0 || this.#isEnded) return
     this.#isServing = true
     try {
@@ -408,19 +431,25 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   }
 
   /** Begins an attempt at the next task, if there is one. */
-  #take(space: WritingSpace<Tx>, names: readonly string[], taking: NextOptions, isUrgent = false): Taken | undefined {
-    const { id, versions } = taking
+  #take(
+    space: WritingSpace<Tx>,
+    names: readonly string[],
+    options: NextOptions,
+    isUrgent = false,
+  ): TakeOperation | undefined {
+    const { id, versions } = options
     if (id !== undefined) {
-      const key = keyOf(id)
+      const key = requireTaskKey(id)
       const isReady = this.index.readyMs(key, this.#clocks) !== undefined && this.index.isFor(key, versions)
-      return isReady && this.#mayTake(space, taskName(key)) ? this.#begin(space, key, taking) : undefined
+      return isReady && this.#mayTake(space, taskName(key)) ? this.#begin(space, key, options) : undefined
     }
-    const able = (): readonly string[] => this.rates.free(names.filter((name) => this.#mayTake(space, name)))
+    const eligibleNames = (): readonly string[] => this.rates.free(names.filter((name) => this.#mayTake(space, name)))
     const next = (): string | undefined =>
-      this.index.next(able(), versions) ?? (isUrgent ? this.index.nextOffered(able(), versions) : undefined)
+      this.index.next(eligibleNames(), versions) ??
+      (isUrgent ? this.index.nextOffered(eligibleNames(), versions) : undefined)
     for (let key = next(); key !== undefined; key = next()) {
-      const taken = this.#begin(space, key, taking)
-      if (taken !== undefined) return taken
+      const operation = this.#begin(space, key, options)
+      if (operation !== undefined) return operation
     }
     return undefined
   }
@@ -430,32 +459,32 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   }
 
   /**
-   * Writes that an attempt begins. Undefined if that is not possible now. The operation that it returns goes on from there: the worker gets the task after
-   * the attempt is on the disk, and after others had time to object.
+   * Records the start of an attempt, or returns undefined if none can begin now. The returned operation hands the task
+   * to the worker once the attempt is on disk and competing attempts have had time to arrive.
    */
-  #begin(space: WritingSpace<Tx>, key: string, taking: Taking, claim?: HeldClaim): Taken | undefined {
-    const known = this.#host.read(key)
-    if (known?.settings.exclusive === true && claim === undefined) {
-      if (this.#isTooPoor(key)) return undefined
+  #begin(space: WritingSpace<Tx>, key: string, options: TakeOptions, claim?: HeldLock): TakeOperation | undefined {
+    const task = this.#host.read(key)
+    if (task?.settings.exclusive === true && claim === undefined) {
+      if (this.#postponeIfUnderfunded(key)) return undefined
       this.index.postpone(key, this.#clocks, 'this node asks the arbiter for it')
-      return this.#claimAndBegin(space, key, taking)
+      return this.#lockAndBegin(space, key, options)
     }
     const name = taskName(key)
-    const pause = known?.settings.effect && this.#host.pauseOf(name)
+    const pause = task?.settings.effect && this.#host.pauseOf(name)
     if (pause !== undefined) {
       const why = `${pause} is enabled, so nothing is done outside`
-      this.index.postpone(key, this.#clocks, why, pausedOutsideMs)
+      this.index.postpone(key, this.#clocks, why, pausedRetryMs)
       return undefined
     }
-    const { leaseMs, versions, isRemote } = taking
+    const { leaseMs, versions, isRemote } = options
     const waitedMs = this.index.readyMs(key, this.#clocks) ?? 0
     const { run, generation } = this.#host
     const place = this.#host.place(key)
-    const unique = uniqueName(place, run, this.#begun++)
+    const unique = attemptIdSuffix(place, run, this.#attemptCount++)
     try {
       this.rates.prepare(name)
       const write = space.transact((tx) => {
-        const begun = beginAttempt(entryIn(tx, key), {
+        const begun = beginAttempt(openTaskEntry(tx, key), {
           agent: space.agent,
           nowMs: this.#clocks.wallMs,
           unique,
@@ -473,158 +502,170 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
       if (begun !== undefined) {
         this.failing.began(space.agent, name, this.#lastMs, key)
         const taken = takenTask(space.name, key, begun)
-        const isOwn = isOfSystem(taken.id)
-        const wait = claim === undefined ? confirmation(begun.task.settings.effect, place, isOwn) : 'none'
+        const isSystemTask = isSystemTaskId(taken.id)
+        const wait = claim === undefined ? confirmationMode(begun.task.settings.effect, place, isSystemTask) : 'none'
         return this.#confirm(write, key, taken, begun.task.attempts, wait, waitedMs)
       }
       if (!write.changed) this.index.postpone(key, this.#clocks)
       return undefined
     } catch (error) {
-      if (!(error instanceof SkeinError) || ofTheNode.includes(error.code)) return failed(error)
-      // A conflict blocks writes to this task, its budget is short, or its record cannot be written. Others can go on.
-      this.#putAside(key, error)
+      if (!(error instanceof SkeinError) || nodeWideErrors.includes(error.code)) return failed(error)
+      // The error concerns only this task: a conflict blocks it, its budget is short, or its record cannot be written.
+      // Other tasks can proceed.
+      this.#postpone(key, error)
       return undefined
     }
   }
 
   /**
-   * The attempt is written. Another node may have begun one at the same moment. Each waits until the other has its attempt and looks then, so one of
-   * them sees both. The last one in order goes on, and of an effect only after the other was put back: otherwise that one may have acted.
+   * Confirms a written attempt against one that another node may have begun concurrently. Each node waits until its
+   * attempt has reached the other and then reads the record, so at least one sees both. The attempt that sorts last
+   * proceeds. For an effect it proceeds only after the other has been requeued, since that one may otherwise have
+   * acted.
    */
   *#confirm(
     write: AppliedTransaction,
     key: string,
     taken: TakenTask,
-    known: readonly Attempt[],
-    wait: ReturnType<typeof confirmation>,
+    knownAttempts: readonly Attempt[],
+    wait: ReturnType<typeof confirmationMode>,
     waitedMs: number,
-  ): Taken {
+  ): TakeOperation {
     yield* ask({ kind: 'stored', write })
     if (wait === 'arrival') yield* ask({ kind: 'time', ms: confirmMs })
-    // The attempt gives no sign of life meanwhile, so both waits together take half of its lease at most.
-    const mostMs = Math.min(reachMs, taken.leaseMs / 4)
+    // The attempt sends no heartbeat meanwhile, so the two waits together take at most half of its lease.
+    const mostMs = Math.min(replicationTimeoutMs, taken.leaseMs / 4)
     if (wait === 'reach') yield* ask({ kind: 'reached', write, mostMs })
     for (let leftMs = mostMs; ; leftMs -= confirmMs) {
       yield* this.current()
       const task = this.#host.read(key)
-      if (task === undefined || holderOf(task)?.id !== taken.attempt) return this.#putBack(key, taken.attempt)
+      if (task === undefined || holderOf(task)?.id !== taken.attempt) return this.#requeue(key, taken.attempt)
       const mayAct = ({ id, end }: Attempt): boolean =>
-        end?.kind !== 'later' && id !== taken.attempt && known.every((one) => one.id !== id)
-      const rival = wait === 'reach' ? task.attempts.find(mayAct) : undefined
-      if (rival === undefined) break
-      if (rival.end !== undefined || rival.isLost || leftMs <= 0) return this.#putBack(key, taken.attempt)
+        end?.kind !== 'later' && id !== taken.attempt && knownAttempts.every((earlier) => earlier.id !== id)
+      const competitor = wait === 'reach' ? task.attempts.find(mayAct) : undefined
+      if (competitor === undefined) break
+      if (competitor.end !== undefined || competitor.isLost || leftMs <= 0) return this.#requeue(key, taken.attempt)
       yield* ask({ kind: 'time', ms: confirmMs })
     }
     this.#host.taken(taskName(key), waitedMs)
     return taken
   }
 
-  /** The attempt did nothing, and does not count. */
-  #putBack(key: string, attempt: string): undefined {
-    const known = this.#host.read(key)?.attempts.find(({ id }) => id === attempt)
-    // Its worker has found it in the record, and has ended it already.
-    if (known?.end !== undefined) return
+  /** Ends an attempt that did nothing, so that it does not count. */
+  #requeue(key: string, attempt: string): undefined {
+    const recorded = this.#host.read(key)?.attempts.find(({ id }) => id === attempt)
+    // Its worker found the attempt in the record and has already ended it.
+    if (recorded?.end !== undefined) return
     if (this.failing.putBack(key, taskName(key))) this.index.refresh(taskName(key))
     const end = [{ kind: 'later', at: this.#clocks.wallMs, waitMs: 0 }]
-    if (known !== undefined)
-      this.#host.space.transact((tx) => entryIn(tx, key).set({ attempts: { [attempt]: { end } } }))
+    if (recorded !== undefined)
+      this.#host.space.transact((tx) => openTaskEntry(tx, key).set({ attempts: { [attempt]: { end } } }))
   }
 
-  #putAside(key: string, error: SkeinError): void {
+  #postpone(key: string, error: SkeinError): void {
     if (this.rates.hasStopped(taskName(key), error)) return
     const clocks = this.#clocks
     if (error.code !== 'budget_exceeded') return this.index.postpone(key, clocks, error.message)
     const { spend } = this.#host.read(key)?.settings ?? {}
-    const short = { amount: spend?.amount ?? 0, why: error.message, untilMs: clocks.steadyMs + shortMs }
-    if (spend !== undefined) this.#short.set(spend.budget, short)
-    this.index.postpone(key, clocks, error.message, unpaidMs)
+    const shortfall = { amount: spend?.amount ?? 0, why: error.message, untilMs: clocks.steadyMs + shortfallBackoffMs }
+    if (spend !== undefined) this.#shortfalls.set(spend.budget, shortfall)
+    this.index.postpone(key, clocks, error.message, underfundedRetryMs)
   }
 
-  // Tasks that only one node may do.
+  // Exclusive tasks.
 
   #isExclusive(key: string): boolean {
     return this.#host.read(key)?.settings.exclusive === true
   }
 
-  /** Begins an attempt at an exclusive task once the arbiter has granted it. */
-  *#claimAndBegin(space: WritingSpace<Tx>, key: string, taking: Taking): Taken {
-    const taken = yield* this.exclusive.take(key)
-    if ('says' in taken) {
-      this.index.postpone(key, this.#clocks, taken.says, taken.waitMs)
+  /** Acquires the lock on an exclusive task and begins an attempt. */
+  *#lockAndBegin(space: WritingSpace<Tx>, key: string, options: TakeOptions): TakeOperation {
+    const lock = yield* this.exclusive.take(key)
+    if ('says' in lock) {
+      this.index.postpone(key, this.#clocks, lock.says, lock.waitMs)
       return undefined
     }
-    const begun = yield* this.#begin(space, key, taking, taken) ?? nothing()
+    const begun = yield* this.#begin(space, key, options, lock) ?? noTask()
     if (begun === undefined) yield* this.exclusive.free(key)
     return begun
   }
 
-  /** Puts a task aside that this node could not pay for a moment ago. Otherwise nodes that all cannot pay would pass it back and forth. */
-  #isTooPoor(key: string): boolean {
+  /**
+   * Postpones the task, and returns true, if this node recently failed to pay for it. Otherwise nodes that cannot pay
+   * would pass its lock back and forth.
+   */
+  #postponeIfUnderfunded(key: string): boolean {
     const { budget = '', amount = 0 } = this.#host.read(key)?.settings.spend ?? {}
-    const short = this.#short.get(budget)
-    if (short === undefined || short.amount > amount || short.untilMs <= this.#clocks.steadyMs) return false
-    this.index.postpone(key, this.#clocks, short.why)
+    const shortfall = this.#shortfalls.get(budget)
+    if (shortfall === undefined || shortfall.amount > amount || shortfall.untilMs <= this.#clocks.steadyMs) return false
+    this.index.postpone(key, this.#clocks, shortfall.why)
     return true
   }
 
-  // The rights of an attempt, and its end.
+  // Authorizing and ending attempts.
 
-  /** The record names the agent of each attempt, so nobody else may speak for it. */
+  /** Throws `not_entitled` unless the caller is the agent that the record names for the attempt. */
   #checkAuthor({ agent }: WritingSpace<Tx>, id: string, attempt: string): void {
-    const by = this.#host.read(keyOf(id))?.attempts.find((one) => one.id === attempt)?.by
-    // A request without a name is one of the node's own.
+    const by = this.#host.read(requireTaskKey(id))?.attempts.find((candidate) => candidate.id === attempt)?.by
+    // A request that names no agent is attributed to the node itself, and is allowed.
     if (by === undefined || by === agent || agent === this.#host.space.agent) return
     throw new SkeinError('not_entitled', `attempt ${attempt} at ${id} is of ${by}, not of ${agent}`, { agent })
   }
 
-  *#mayWrite(space: WritingSpace<Tx>, id: string, attempt: string): DispatcherOperation<void> {
+  *#checkWrite(space: WritingSpace<Tx>, id: string, attempt: string): DispatcherOperation<void> {
     yield* this.current()
     this.#checkAuthor(space, id, attempt)
-    yield* this.#checkClaim(keyOf(id), attempt)
+    yield* this.#checkLock(requireTaskKey(id), attempt)
   }
 
-  /** An exclusive task may be another node's by now. */
-  *#checkClaim(key: string, attempt: string): DispatcherOperation<void> {
+  /** Throws if the task is exclusive and this node no longer holds its lock. */
+  *#checkLock(key: string, attempt: string): DispatcherOperation<void> {
     if (this.#isExclusive(key)) yield* this.exclusive.check(key, attempt)
   }
 
-  #count({ agent }: WritingSpace<Tx>, key: string, attempt: string, end: Ending, outcome: Outcome): void {
+  #recordOutcome({ agent }: WritingSpace<Tx>, key: string, attempt: string, end: AttemptEnd, outcome: Outcome): void {
     const name = taskName(key)
     this.#host.ended(key, 'isFound' in outcome && outcome.isFound === true ? 'found' : end.kind)
-    const isReturned = end.kind === 'done' ? this.failing.succeeded(agent, name) : false
-    if (isReturned || (end.kind === 'later' && this.failing.putBack(key, name))) this.index.refresh(name)
-    // A provider that refuses something works.
+    const isBreakerClosed = end.kind === 'done' ? this.failing.succeeded(agent, name) : false
+    if (isBreakerClosed || (end.kind === 'later' && this.failing.putBack(key, name))) this.index.refresh(name)
+    // A rejection shows that the provider is working, so it does not count as a failure.
     if ('isNotDone' in outcome || (end.kind !== 'failed' && end.kind !== 'unclear')) return
-    const isPatient = this.#host.read(key)?.settings.effect !== undefined || isOfSystem(idOfTask(key))
+    const isPatient = this.#host.read(key)?.settings.effect !== undefined || isSystemTaskId(idOfTask(key))
     const failure = { key, error: end.error, isPatient }
     if (!this.failing.failed(agent, name, this.#clocks.steadyMs, failure)) return
-    this.#host.space.transact((tx) => entryIn(tx, key).set({ attempts: { [attempt]: { asks: true } } }))
+    this.#host.space.transact((tx) => openTaskEntry(tx, key).set({ attempts: { [attempt]: { asks: true } } }))
   }
 
-  /** The owner of an exclusive task gives no sign of life here. Only the arbiter can tell whether it is cut off or gone. */
-  *#succeed(key: string, attempt: Attempt): DispatcherOperation<void> {
-    // If the arbiter does not grant it, or the write fails, it is tried again.
+  /**
+   * Tries to take over an exclusive task whose holder's heartbeats have stopped arriving. Only the arbiter can tell
+   * whether the holder is partitioned or dead.
+   */
+  *#takeOver(key: string, attempt: Attempt): DispatcherOperation<void> {
+    // Schedule a retry in case the lock is not granted or the write fails.
     this.index.spare(key, attempt, this.#clocks)
-    const claim = yield* this.exclusive.take(key)
-    if ('says' in claim) return
+    const lock = yield* this.exclusive.take(key)
+    if ('says' in lock) return
     const { wallMs } = this.#clocks
-    this.#host.space.transact((tx) => takeOver(entryIn(tx, key), claim, this.#node, wallMs, this.#host.generation))
+    this.#host.space.transact((tx) => takeOver(openTaskEntry(tx, key), lock, this.#node, wallMs, this.#host.generation))
     this.#host.ended(key, 'lost')
     yield* this.exclusive.free(key)
   }
 
-  /** Marks an attempt as lost: the given one, unless it has shown a sign of life, or the one that holds the task. */
-  #lose(key: string, given?: Loss['attempt']): void {
+  /**
+   * Marks an attempt as lost: `expired`, unless it has sent a heartbeat since, or by default the task's unfinished
+   * attempt.
+   */
+  #markLost(key: string, expired?: ExpiredLease['attempt']): void {
     try {
       const task = this.#host.read(key)
-      const attempt = given ?? (task && unfinishedIn(task))
-      const write = attempt && this.#host.space.transact((tx) => loseAttempt(entryIn(tx, key), attempt))
+      const attempt = expired ?? (task && unfinishedAttempt(task))
+      const write = attempt && this.#host.space.transact((tx) => loseAttempt(openTaskEntry(tx, key), attempt))
       if (write?.result === true) {
         if (this.#isExclusive(key)) this.#host.start(this.exclusive.free(key))
         return this.#host.ended(key, 'lost')
       }
     } catch {
-      // The disk is full, or a conflict blocks the task: look again later.
+      // The disk is full, or a conflict blocks the task. Retry later.
     }
     this.index.changed(key, this.#clocks)
   }
@@ -634,8 +675,8 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   }
 }
 
-/** No task, after what was written is on the disk. */
-function* nothing(write?: AppliedTransaction): DispatcherOperation<undefined> {
+/** Yields no task, after waiting until `write` is on disk. */
+function* noTask(write?: AppliedTransaction): DispatcherOperation<undefined> {
   if (write !== undefined) yield* ask({ kind: 'stored', write })
   return undefined
 }
@@ -645,7 +686,7 @@ function* failed(error: unknown): DispatcherOperation<never> {
   throw error
 }
 
-export function keyOf(id: string): string {
+export function requireTaskKey(id: string): string {
   const key = entryOfTask(id)
   if (key !== undefined) return key
   throw new SkeinError('invalid_argument', `a task is called name/key, such as review/40, not ${id}`, {

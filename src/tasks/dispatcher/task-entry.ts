@@ -2,8 +2,8 @@ import type { TaskEntry } from '../attempts.ts'
 import type { Fields } from '../../base/value.ts'
 import type { EntryHandles } from './dispatcher-host.ts'
 
-/** The record of a task as a transaction sees it. */
-export function entryIn(tx: Pick<EntryHandles, 'record'>, key: string): TaskEntry {
+/** Returns a task's record as seen by a transaction. */
+export function openTaskEntry(tx: Pick<EntryHandles, 'record'>, key: string): TaskEntry {
   const handle = tx.record(key)
   return {
     key,
@@ -13,6 +13,6 @@ export function entryIn(tx: Pick<EntryHandles, 'record'>, key: string): TaskEntr
     },
     set: (fields) => handle.set(fields),
     unset: (paths) => handle.unset(...paths),
-    other: (key) => entryIn(tx, key),
+    other: (key) => openTaskEntry(tx, key),
   }
 }

@@ -1,13 +1,13 @@
 import { expect, test } from 'vitest'
 import { compare } from '../../../packages/world/compare.ts'
-import { nothingKnown, type Activity, type Difference } from './difference.ts'
+import { emptyRecordedState, type Activity, type Difference } from './difference.ts'
 
 const rules = { authority: () => 'want', graceMs: 60_000, showsAfterMs: () => 60_000, stuckMs: 600_000, leastAgeMs: 0 }
 const nowMs = 10_000_000
 
 function look(activity: Activity | undefined, atMs: number, drift: readonly Difference[] = []): readonly Difference[] {
   const found = [{ id: 'p', of: 't-12', fields: {}, ...(activity && { activity }) }]
-  const known = { ...nothingKnown, links: { host: 'p' }, drift }
+  const known = { ...emptyRecordedState, links: { host: 'p' }, drift }
   return compare({}, { host: { found, isComplete: true } }, known, rules, atMs).drift
 }
 
@@ -38,7 +38,7 @@ test('[DR9] an agent in the middle of something is reported, and not restarted',
 test('[DR14] P-11: what a single look has found removes nothing, and a second one has to agree', () => {
   const gone = { found: [{ id: 'p', of: 't-12', fields: {}, bornMs: 1 }], isComplete: true }
   const at = (atMs: number, drift: readonly Difference[] = []): readonly Difference[] =>
-    compare(undefined, { host: gone }, { ...nothingKnown, drift }, { ...rules, graceMs: 0 }, atMs).drift
+    compare(undefined, { host: gone }, { ...emptyRecordedState, drift }, { ...rules, graceMs: 0 }, atMs).drift
   const first = at(nowMs)
   expect(first).toMatchObject([{ class: 'extra', would: 'remove', triage: 'lag' }])
   expect(at(nowMs + 1, first)).toMatchObject([{ class: 'extra', triage: 'drift' }])

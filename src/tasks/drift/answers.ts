@@ -1,17 +1,17 @@
-/** The answers that a person can give about a difference, and what each of them does. */
-import { wanted, type Difference, type Verb } from './difference.ts'
+/** The decisions that an operator can make about a difference, and the effect of each. */
+import { desiredSource, type Difference, type Verb } from './difference.ts'
 
 export interface AnswerOption {
   readonly answer: string
-  /** Its consequence, in words. */
+  /** Human-readable description of the consequence. */
   readonly does: string
 }
 
-/** `follow-stripe`: the values of this system count. */
+/** Prefix of the decisions that accept one system's values, such as `follow-stripe`. */
 export const followPrefix = 'follow-'
 export const keepAnswers = ['keep-newest', 'keep-oldest'] as const
 
-const meanings: Readonly<Record<string, { readonly would: Verb; readonly does: string }>> = {
+const answerActions: Readonly<Record<string, { readonly would: Verb; readonly does: string }>> = {
   quarantine: { would: 'quarantine', does: 'stops it, and keeps it until somebody has looked at it' },
   adopt: { would: 'import', does: 'puts it on record as wanted, and Skein looks after it from now on' },
   'keep-newest': { would: 'remove', does: 'removes all but the newest' },
@@ -23,13 +23,16 @@ const leaveToOthers: AnswerOption = {
   does: 'leaves it to those who look after it, and nobody is asked again',
 }
 
-/** `can`: what each system can do. `names`: the things that the question is about. The last answer changes nothing. */
+/**
+ * Lists the decisions available for a difference. `can` reports what each system supports, and `names` describes the
+ * affected resources. The last option changes nothing.
+ */
 export function driftAnswers(
   { class: kind, system, triage, would, answers = [] }: Difference,
   can: (system: string, verb: Verb) => boolean,
   names: string,
 ): readonly AnswerOption[] {
-  const own: readonly string[] =
+  const specificAnswers: readonly string[] =
     kind === 'unowned' ? ['quarantine', 'adopt'] : kind === 'extra' || kind === 'stuck' ? ['quarantine'] : answers
   const repair =
     would !== undefined && can(system, would)
@@ -41,20 +44,20 @@ export function driftAnswers(
           },
         ]
       : []
-  const others = own.flatMap((answer) => {
+  const others = specificAnswers.flatMap((answer) => {
     if (answer.startsWith(followPrefix)) {
       const side = answer.slice(followPrefix.length)
-      return [{ answer, does: `takes over what ${side === wanted ? 'the record' : side} says` }]
+      return [{ answer, does: `takes over what ${side === desiredSource ? 'the record' : side} says` }]
     }
-    const meaning = meanings[answer]
-    return meaning !== undefined && can(system, meaning.would) ? [{ answer, does: meaning.does }] : []
+    const action = answerActions[answer]
+    return action !== undefined && can(system, action.would) ? [{ answer, does: action.does }] : []
   })
   return [...repair, ...others, kind === 'unowned' ? leaveToOthers : leave]
 }
 
 function repairText(would: Verb, system: string, names: string): string {
-  const where = system === wanted ? 'the record' : system
-  const done: Readonly<Record<Verb, string>> = {
+  const where = system === desiredSource ? 'the record' : system
+  const descriptions: Readonly<Record<Verb, string>> = {
     create: `creates ${names} in ${where}`,
     update: `updates ${names} in ${where}`,
     remove: `removes ${names} from ${where}`,
@@ -63,18 +66,18 @@ function repairText(would: Verb, system: string, names: string): string {
     link: `notes the name of ${names}`,
     import: `puts ${names} on record`,
   }
-  return done[would]
+  return descriptions[would]
 }
 
-/** The difference with the verb that its answer means. */
-export function asAnswered(difference: Difference): Difference {
+/** Returns the difference with `would` set to the action that its decision implies. */
+export function applyAnswer(difference: Difference): Difference {
   const { answer } = difference
   if (answer === undefined) return difference
-  const would = answer.startsWith(followPrefix) ? 'import' : meanings[answer]?.would
+  const would = answer.startsWith(followPrefix) ? 'import' : answerActions[answer]?.would
   return would === undefined ? difference : { ...difference, would }
 }
 
-/** Whether the answer was to do something. */
-export function isToAct({ answer = '' }: Pick<Difference, 'answer'>): boolean {
-  return answer === 'repair' || answer in meanings || answer.startsWith(followPrefix)
+/** Reports whether the operator's decision calls for an action. */
+export function answerRequiresAction({ answer = '' }: Pick<Difference, 'answer'>): boolean {
+  return answer === 'repair' || answer in answerActions || answer.startsWith(followPrefix)
 }

@@ -1,144 +1,150 @@
-/** Things outside of Skein, and how they differ from what is wanted of them. */
+/** Types for external resources and their drift from the desired state. */
 import { equalBytes } from '../../base/bytes.ts'
 import { encodeValue } from '../../base/msgpack.ts'
 import type { Value, Fields } from '../../base/value.ts'
-import { anyFields, listOf, number, object, oneOf, text, truth, whole, type ValueOf } from '../../base/schema.ts'
+import { anyFields, listOf, number, object, oneOf, string, boolean, integer, type ValueOf } from '../../base/schema.ts'
 
-/** A thing as a system shows it. */
+/** A resource as observed in an external system. */
 export interface Found {
-  /** The name that the system gave it. */
+  /** The external id. */
   readonly id: string
-  /** The id of the wanted thing that its tag names. */
+  /** The id of the desired resource that its tag refers to. */
   readonly of?: string
   readonly fields: Fields
-  /** A web page of the system that shows the thing to people. */
+  /** The resource's page in the provider's web interface. */
   readonly link?: string
-  /** For things that should get on. Without it, they are never stuck. */
+  /** Set for resources that are expected to make progress. Without it, a resource is never considered stuck. */
   readonly activity?: Activity
-  /** Wall time at which it was made, if the system tells. */
+  /** Creation time (wall clock), if the system reports it. */
   readonly bornMs?: number
-  /** It was stopped, and is kept until somebody has looked at it. */
+  /** The resource was stopped, and is retained until an operator has reviewed it. */
   readonly isQuarantined?: boolean
-  /** What would be lost if it were changed as it is wanted, or removed. A person is asked with this sentence. */
+  /**
+   * A sentence that describes what updating or removing the resource would destroy. It is shown to the operator who
+   * must decide.
+   */
   readonly loss?: string
 }
 
 export interface Activity {
-  /** When it last gave a sign of life; 0 if it is silent, and nobody knows since when. */
+  /** Time of the last heartbeat, or 0 if the resource has been unresponsive for an unknown time. */
   readonly seenMs?: number
-  /** When it last got on. */
+  /** Time of the last progress. */
   readonly movedMs?: number
-  /** It is in the middle of something. */
+  /** Whether work is in progress. */
   readonly isBusy?: boolean
-  /** The repair if it is stuck: a restart by default. */
+  /** The repair to apply if the resource is stuck. Defaults to `restart`. */
   readonly ifStuck?: 'restart' | 'remove'
 }
 
 export const driftClasses = [
-  /** Wanted, and not there. */
+  /** Desired, but does not exist. */
   'missing',
-  /** There, tagged as ours, and not wanted. */
+  /** Exists and is tagged as ours, but is not desired. */
   'extra',
-  /** There and wanted, but the record does not have its name. */
+  /** Exists and is desired, but its external id is not recorded. */
   'unlinked',
   'different',
-  /** The system has several things for one that is wanted. */
+  /** The system has several resources for one desired resource. */
   'duplicate',
-  /** It gets no further. */
+  /** Makes no progress. */
   'stuck',
-  /** No tag says to whom it belongs. */
+  /** Has no ownership tag. */
   'unowned',
-  /** The systems contradict each other, or could not be asked. */
+  /** The systems contradict each other, or could not be queried. */
   'unclear',
-  /** It was stopped, and is kept until somebody has looked at it. */
+  /** Stopped, and retained until an operator has reviewed it. */
   'quarantined',
 ] as const
 export type DriftClass = (typeof driftClasses)[number]
 
-/** `lag` may still go away by itself. `danger`: acting on it alone could do harm. */
+/** `lag` may still resolve itself. `danger` means that an automatic repair could do harm. */
 export const triages = ['lag', 'drift', 'danger', 'unowned'] as const
 export type Triage = (typeof triages)[number]
 
-export const verbs = ['create', 'update', 'remove', 'restart', 'quarantine', 'link', 'import'] as const
-export type Verb = (typeof verbs)[number]
+export const repairActions = ['create', 'update', 'remove', 'restart', 'quarantine', 'link', 'import'] as const
+export type Verb = (typeof repairActions)[number]
 
 export const difference = object({
   class: oneOf(driftClasses),
-  system: { ...text, description: 'Where something is not as it should be; `want` for the record.' },
+  system: { ...string, description: 'Where something is not as it should be; `want` for the record.' },
   triage: oneOf(triages, '`lag` may still go away by itself; acting on `danger` or `unowned` could do harm.'),
   confidence: {
     ...number,
     description: '1 if the authority was just read, 0.6 for another source, 0.3 for old or contradictory evidence.',
   },
-  why: text,
-  since: { ...whole, minimum: 0, description: 'When it was first seen.' },
-  'would?': oneOf(verbs, 'What would mend it. Without this, somebody has to decide.'),
+  why: string,
+  since: { ...integer, minimum: 0, description: 'When it was first seen.' },
+  'would?': oneOf(repairActions, 'What would mend it. Without this, somebody has to decide.'),
   'to?': { ...anyFields, description: 'The fields that would be written.' },
   'from?': { ...anyFields, description: 'The same fields as they are now.' },
-  'thing?': { ...text, description: 'The name that the system gave the thing.' },
-  'isOutside?': { ...truth, description: 'Somebody has changed it in the system, and not through Skein.' },
-  'leftAlone?': { ...text, description: 'Why it is not mended by itself.' },
-  'notBefore?': { ...whole, description: 'The thing is so young that it is not removed before this time.' },
-  'answers?': { ...listOf(text), description: 'Answers that make sense here, beside those for its class.' },
-  'question?': { ...text, description: 'The task that asks a person about it.' },
-  'answer?': text,
+  'thing?': { ...string, description: 'The name that the system gave the thing.' },
+  'isOutside?': { ...boolean, description: 'Somebody has changed it in the system, and not through Skein.' },
+  'leftAlone?': { ...string, description: 'Why it is not mended by itself.' },
+  'notBefore?': { ...integer, description: 'The thing is so young that it is not removed before this time.' },
+  'answers?': { ...listOf(string), description: 'Answers that make sense here, beside those for its class.' },
+  'question?': { ...string, description: 'The task that asks a person about it.' },
+  'answer?': string,
 })
 export interface Difference extends ValueOf<typeof difference> {}
 
-/** What one system showed when it was looked at. */
-export interface Look {
+/** The result of observing one system. */
+export interface Observation {
   readonly found: readonly Found[]
-  /** False if the system could not be asked, or not for everything. */
+  /** False if the query failed, entirely or in part. */
   readonly isComplete: boolean
 }
 
-/** What is on record about a thing. */
-export interface Known {
-  /** The names of the thing, by system. */
+/** The recorded state of a resource. */
+export interface RecordedState {
+  /** The resource's external id in each system. */
   readonly links: Readonly<Record<string, string>>
-  /** The values that all sides last agreed on. */
+  /** The baseline: the values on which all sides last agreed. */
   readonly agreed: Fields
   readonly drift: readonly Difference[]
-  /** What each system showed last. */
+  /** The latest observation of each system. */
   readonly looks: Readonly<Record<string, readonly Found[]>>
 }
 
-export const nothingKnown: Known = { links: {}, agreed: {}, drift: [], looks: {} }
+export const emptyRecordedState: RecordedState = { links: {}, agreed: {}, drift: [], looks: {} }
 
-export interface Rules {
-  /** The system whose value counts for a field, or for `exists`; `want` for the record. */
+export interface DriftRules {
+  /** Returns the authoritative system for a field or for `exists`. `want` denotes the desired state. */
   readonly authority: (field: string) => string | undefined
-  /** A difference that is younger than this is lag. */
+  /** A difference younger than this is classified as lag. */
   readonly graceMs: number
-  /** A new thing shows in the system after this time at the latest. It is no shorter than `graceMs`. */
+  /** Maximum delay until a new resource is visible in the system. At least `graceMs`. */
   readonly showsAfterMs: (system: string) => number
-  /** Something that works is stuck after this time without a sign of life and without progress. */
+  /** A busy resource is stuck after this long without a heartbeat or progress. */
   readonly stuckMs: number
-  /** A thing that was never on record is not removed before this age. */
+  /** Minimum age at which a resource that was never recorded may be removed. */
   readonly leastAgeMs: number
 }
 
-/** The record of what is wanted, where a system is named. */
-export const wanted = 'want'
+/** The name that stands for the desired state wherever a system is named. */
+export const desiredSource = 'want'
 
-export function isHarsh(verb: Verb | undefined): boolean {
-  return verb === 'remove' || verb === 'restart'
+export function isDestructive(action: Verb | undefined): boolean {
+  return action === 'remove' || action === 'restart'
 }
 
-type Compared = Pick<Difference, 'class' | 'system' | 'to' | 'would' | 'thing'>
+type DifferenceIdentity = Pick<Difference, 'class' | 'system' | 'to' | 'would' | 'thing'>
 
-/** Whether an earlier look found the same difference. What would be removed or restarted must be the same thing, not another one in its place. */
-export function isSame(now: Compared, before: Compared): boolean {
+/**
+ * Reports whether an earlier observation found the same difference. A destructive action must also target the same
+ * resource, not a replacement.
+ */
+export function isSameDifference(now: DifferenceIdentity, before: DifferenceIdentity): boolean {
   if (now.class !== before.class || now.system !== before.system || !isEqual(now.to, before.to)) return false
-  return now.thing === before.thing || !isHarsh(now.would)
+  return now.thing === before.thing || !isDestructive(now.would)
 }
 
-export function isEqual(one: Value | undefined, other: Value | undefined): boolean {
-  if (one === other) return true
-  return isThere(one) && isThere(other) && equalBytes(encodeValue(one), encodeValue(other))
+export function isEqual(a: Value | undefined, b: Value | undefined): boolean {
+  if (a === b) return true
+  return isPresent(a) && isPresent(b) && equalBytes(encodeValue(a), encodeValue(b))
 }
 
-/** A field called `constructor` that an object lacks reads as a function. */
-function isThere(value: Value | undefined): value is Value {
+/** Excludes functions, because a missing field called `constructor` reads as one. */
+function isPresent(value: Value | undefined): value is Value {
   return value !== undefined && typeof value !== 'function'
 }

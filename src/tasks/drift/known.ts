@@ -1,162 +1,181 @@
 /**
- * What is on record about things of a kind. Any member of the fleet may write under these keys, so reading them takes anything, and leaves out
- * what makes no sense.
+ * Encodes and decodes the desired and recorded state of resources. Any member of the fleet may write these keys, so the
+ * parsers accept any value and drop the invalid parts.
  *
- *   want/<kind>/<id>  the fields that are wanted; { exists: true } if there are none, because an empty record does not exist
- *   seen/<kind>/<id>  { links, agreed: [fields], drift: [differences], looks: [what each system showed] }
+ *   want/<kind>/<id>  the desired fields; { exists: true } if there are none, because an empty record does not exist
+ *   seen/<kind>/<id>  { links, agreed: [fields], drift: [differences], looks: [observations by system] }
  *   seen/<kind>       { sweep: [Sweep], detected: [Detected] }
  *
- * Each value in brackets is one cell, so that looks of two programs do not mix.
+ * Each value in brackets is a single cell, so that concurrent observations by two processes do not interleave.
  */
 import { limits } from '../../base/limits.ts'
 import { encodeValue } from '../../base/msgpack.ts'
-import { fieldsIn, listIn, type Value, type Fields } from '../../base/value.ts'
-import { difference, driftClasses, isEqual, type Difference, type DriftClass, type Known } from './difference.ts'
+import { asFields, asList, type Value, type Fields } from '../../base/value.ts'
+import {
+  difference,
+  driftClasses,
+  isEqual,
+  type Difference,
+  type DriftClass,
+  type RecordedState,
+} from './difference.ts'
 import type { Drift } from './repair.ts'
-import { systemName } from '../task.ts'
-import { anyFields, fitting, mapOf, number, object, text, truth, whole } from '../../base/schema.ts'
+import { systemTaskPrefix } from '../task.ts'
+import { anyFields, parseLenient, mapOf, number, object, string, boolean, integer } from '../../base/schema.ts'
 import type { Schema, ValueOf } from '../../base/schema.ts'
 
-export { fieldsIn }
+export { asFields as fieldsIn }
 
 export const seenPrefix = 'seen/'
 export const wantPrefix = 'want/'
 
-const size: Schema<number> = { ...whole, minimum: 0 }
-const texts = mapOf(text)
-const shown = object({
-  id: text,
-  'of?': text,
+const size: Schema<number> = { ...integer, minimum: 0 }
+const texts = mapOf(string)
+const observedResource = object({
+  id: string,
+  'of?': string,
   fields: anyFields,
-  'link?': { ...text, pattern: '^https?://', examples: ['https://…'] },
+  'link?': { ...string, pattern: '^https?://', examples: ['https://…'] },
 })
 
 /** Number of differences by class. */
 type DriftCounts = Readonly<Partial<Record<DriftClass, number>>>
 const counts: Schema<DriftCounts> = object(Object.fromEntries(driftClasses.map((kind) => [`${kind}?`, size])))
 
-/** What the last look at all things of a kind found, at this wall time. */
+/** The result of the last sweep over all resources of a kind. `at` is a wall-clock time. */
 const sweep = object({
   at: size,
   looked: { ...size, description: 'The number of things.' },
   failed: mapOf(
-    text,
+    string,
     'The systems that could not be asked, with the reason. `telegram/ada`: it could not be asked about that thing.',
   ),
   drift: { ...counts, description: 'Differences that are more than lag.' },
   'oldest?': { ...size, description: 'When the oldest of them was first seen.' },
   'target?': { ...number, description: 'The part of the things that should be as wanted, on average.' },
-  'isOfSystem?': truth,
+  'isOfSystem?': boolean,
 })
 export type Sweep = ValueOf<typeof sweep>
 
-/** The part of the things that are as wanted. A thing with several differences counts several times. */
-export function readyPart({ looked, drift }: Sweep): number {
-  const count = Object.values(drift).reduce((sum, one) => sum + one, 0)
+/**
+ * Returns the fraction of resources that match their desired state. A resource with several differences counts once for
+ * each.
+ */
+export function readyFraction({ looked, drift }: Sweep): number {
+  const count = Object.values(drift).reduce((sum, classCount) => sum + classCount, 0)
   return looked === 0 ? 1 : Math.max(0, 1 - count / looked)
 }
 
-/** Differences that a look was the first to find. */
+/** The differences that an observation newly detected. */
 const detected = object({
   at: size,
   drift: counts,
   outside: { ...size, description: 'How many of them come from changes that somebody made outside.' },
 })
 export type Detected = ValueOf<typeof detected> & {
-  /** The first of them, for the audit. */
+  /** The first few differences, for the audit log. */
   readonly things?: readonly Drift[]
 }
 
-/** The fields of `want/<kind>/<id>`. */
+/** Returns the fields to store in `want/<kind>/<id>`. */
 export function wantFields(fields: Fields): Fields {
   return Object.keys(fields).length === 0 ? { exists: true } : fields
 }
 
 export function wantIn(value: unknown): Fields {
-  const { exists: _, ...fields } = fieldsIn(value)
+  const { exists: _, ...fields } = asFields(value)
   return fields
 }
 
-/** Whether something else is wanted than when the thing was looked at. Fields that were seen then are a difference, or were agreed on. */
-export function isUnseen(want: Fields | undefined, { agreed, drift, looks }: Known): boolean {
-  if (want === undefined) return drift.length === 0 && Object.keys(looks).length > 0
-  return Object.entries(want).some(
+/**
+ * Reports whether the desired state has changed since the resource was last observed. Every field seen then is in the
+ * baseline or in a difference.
+ */
+export function hasUnobservedChange(desired: Fields | undefined, { agreed, drift, looks }: RecordedState): boolean {
+  if (desired === undefined) return drift.length === 0 && Object.keys(looks).length > 0
+  return Object.entries(desired).some(
     ([field, value]) => !isEqual(value, agreed[field]) && !drift.some(({ to = {} }) => Object.hasOwn(to, field)),
   )
 }
 
-/** The fields of `seen/<kind>/<id>`. */
-export function knownFields({ links, agreed, drift, looks }: Known): Fields {
+/** Returns the fields to store in `seen/<kind>/<id>`. */
+export function encodeRecordedState({ links, agreed, drift, looks }: RecordedState): Fields {
   return { links, agreed: [agreed], drift: [drift as unknown as Value], looks: [looks as unknown as Value] }
 }
 
-export function knownIn(value: unknown): Known {
-  const { links, agreed, drift, looks } = fieldsIn(value)
+export function knownIn(value: unknown): RecordedState {
+  const { links, agreed, drift, looks } = asFields(value)
   return {
-    links: fitting(texts, links) ?? {},
-    agreed: fieldsIn(contentOf(agreed)),
-    drift: listIn(contentOf(drift)).flatMap((one) => differenceIn(one) ?? []),
+    links: parseLenient(texts, links) ?? {},
+    agreed: asFields(contentOf(agreed)),
+    drift: asList(contentOf(drift)).flatMap((item) => parseDifference(item) ?? []),
     looks: Object.fromEntries(
-      Object.entries(fieldsIn(contentOf(looks))).map(([system, found]) => {
-        return [system, listIn(found).flatMap((one) => fitting(shown, one) ?? [])] as const
+      Object.entries(asFields(contentOf(looks))).map(([system, resources]) => {
+        return [
+          system,
+          asList(resources).flatMap((resource) => parseLenient(observedResource, resource) ?? []),
+        ] as const
       }),
     ),
   }
 }
 
-/** The beginning of the names of a reconciler's tasks, such as `machine` of `machine:look`. Those of a keeper are the system's own. */
-export function tasksName(kind: string, isOfSystem: boolean = false): string {
-  return isOfSystem ? systemName + kind : kind
+/**
+ * Returns the prefix of a reconciler's task names, such as `machine` in `machine:look`. A controller's tasks are system
+ * tasks.
+ */
+export function reconcilerTaskPrefix(kind: string, isOfSystem: boolean = false): string {
+  return isOfSystem ? systemTaskPrefix + kind : kind
 }
 
 export function sweepIn(value: unknown): Sweep | undefined {
-  return fitting(sweep, contentOf(fieldsIn(value)['sweep']))
+  return parseLenient(sweep, contentOf(asFields(value)['sweep']))
 }
 
-/** Why nobody knows what the system has of this thing. Undefined if it has told. */
-export function unseenIn(failed: Sweep['failed'], system: string, id: string): string | undefined {
+/** Returns why the system could not be queried about this resource, or undefined if it responded. */
+export function observationFailure(failed: Sweep['failed'], system: string, id: string): string | undefined {
   return failed[system] ?? failed[`${system}/${id}`]
 }
 
-export function detectedIn(value: unknown): Detected | undefined {
-  const cell = contentOf(fieldsIn(value)['detected'])
-  const things = listIn(fieldsIn(cell)['things']).flatMap((one): Drift[] => {
-    const [{ id }, difference] = [fieldsIn(one), differenceIn(one)]
+export function parseDetected(value: unknown): Detected | undefined {
+  const cell = contentOf(asFields(value)['detected'])
+  const things = asList(asFields(cell)['things']).flatMap((item): Drift[] => {
+    const [{ id }, difference] = [asFields(item), parseDifference(item)]
     return typeof id === 'string' && difference !== undefined ? [{ id, ...difference }] : []
   })
-  const found = fitting(detected, { outside: 0, ...fieldsIn(cell) })
-  return found && (things.length === 0 ? found : { ...found, things })
+  const summary = parseLenient(detected, { outside: 0, ...asFields(cell) })
+  return summary && (things.length === 0 ? summary : { ...summary, things })
 }
 
-/** The cell `detected` for what a look was the first to find. Undefined if that is nothing more than lag. */
-export function detectedValue(at: number, found: readonly Drift[]): Value | undefined {
-  const real = found.filter(({ triage }) => triage !== 'lag')
-  if (real.length === 0) return undefined
+/** Encodes newly detected differences as the cell `detected`. Returns undefined if all of them are lag. */
+export function encodeDetected(at: number, differences: readonly Drift[]): Value | undefined {
+  const confirmed = differences.filter(({ triage }) => triage !== 'lag')
+  if (confirmed.length === 0) return undefined
   let leftBytes = limits.auditDetailBytes / 2
-  const things = real.filter((one) => (leftBytes -= encodeValue(one as unknown as Value).length) > 0)
-  const outside = real.filter(({ isOutside }) => isOutside === true).length
-  return [{ at, drift: countDrift(real), outside, things: things as unknown as Value }]
+  const things = confirmed.filter((drift) => (leftBytes -= encodeValue(drift as unknown as Value).length) > 0)
+  const outside = confirmed.filter(({ isOutside }) => isOutside === true).length
+  return [{ at, drift: countDrift(confirmed), outside, things: things as unknown as Value }]
 }
 
-/** Differences that may still go away by themselves are not counted. */
-function countDrift(all: Iterable<Difference>): DriftCounts {
+/** Counts differences by class, excluding lag. */
+function countDrift(differences: Iterable<Difference>): DriftCounts {
   const counts: Partial<Record<DriftClass, number>> = {}
-  for (const { class: kind, triage } of all) if (triage !== 'lag') counts[kind] = (counts[kind] ?? 0) + 1
+  for (const { class: kind, triage } of differences) if (triage !== 'lag') counts[kind] = (counts[kind] ?? 0) + 1
   return counts
 }
 
-export function summaryOf(all: readonly Difference[]): Pick<Sweep, 'drift' | 'oldest'> {
-  const since = all.filter(({ triage }) => triage !== 'lag').map((one) => one.since)
+export function summarizeDrift(differences: readonly Difference[]): Pick<Sweep, 'drift' | 'oldest'> {
+  const since = differences.filter(({ triage }) => triage !== 'lag').map((entry) => entry.since)
   return {
-    drift: countDrift(all),
-    ...(since.length > 0 && { oldest: since.reduce((oldest, one) => Math.min(oldest, one)) }),
+    drift: countDrift(differences),
+    ...(since.length > 0 && { oldest: since.reduce((oldest, time) => Math.min(oldest, time)) }),
   }
 }
 
-export function differenceIn(value: unknown): Difference | undefined {
-  return fitting(difference, value)
+export function parseDifference(value: unknown): Difference | undefined {
+  return parseLenient(difference, value)
 }
 
 function contentOf(value: unknown): unknown {
-  return listIn(value)[0]
+  return asList(value)[0]
 }

@@ -1,7 +1,10 @@
-/** Finds out whether a bucket can connect members: it creates an object only once, and the keys have all rights. */
+/**
+ * Checks whether a bucket can serve as a transport: conditional creates must succeed only once, and the credentials
+ * must have all required permissions.
+ */
 import { randomBytes } from 'node:crypto'
 import { SkeinError } from '../../base/errors.ts'
-import type { BucketAnswer, BucketRequest } from './peer/requests.ts'
+import type { BucketResponse, BucketRequest } from './peer/requests.ts'
 import { BucketStore, type BucketStoreOptions } from './store.ts'
 
 interface BucketFinding {
@@ -15,10 +18,10 @@ const writers = 8
 
 export async function examineBucket(options: BucketStoreOptions): Promise<readonly BucketFinding[]> {
   const store = new BucketStore(options)
-  const send = async (request: BucketRequest): Promise<BucketAnswer> => {
-    const answer = await store.answer(request)
-    if (answer.kind === 'failed') throw answer.error
-    return answer
+  const send = async (request: BucketRequest): Promise<BucketResponse> => {
+    const response = await store.answer(request)
+    if (response.kind === 'failed') throw response.error
+    return response
   }
   const findings: BucketFinding[] = []
   const folder = `check/${randomBytes(8).toString('hex')}`
@@ -59,13 +62,13 @@ export async function examineBucket(options: BucketStoreOptions): Promise<readon
       const listed = await send({ method: 'list', prefix: '', after: '', isShort: false })
       const stored = listed.kind === 'listed' ? listed.objects.filter(({ name }) => /^\d{8}\//.test(name)) : []
       const [oldest, newest] = [Math.min, Math.max].map((pick) => {
-        const atMs = pick(...stored.map((one) => one.atMs))
-        return stored.find((one) => one.atMs === atMs)?.name
+        const atMs = pick(...stored.map((object) => object.atMs))
+        return stored.find((object) => object.atMs === atMs)?.name
       })
       if (oldest === undefined || newest === undefined) return 'nothing is stored yet'
       if ((await send({ method: 'get', name: newest })).kind === 'sealed') {
-        const why = `it does not open ${newest}. If the fleet has a new key, give it to this member too`
-        throw new SkeinError('bucket_foreign', why)
+        const reason = `it does not open ${newest}. If the fleet has a new key, give it to this member too`
+        throw new SkeinError('bucket_foreign', reason)
       }
       const inUse = await new BucketStore({ ...options, fleetKeys: fleetKeys.slice(0, 1) }).answer({
         method: 'get',

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { unpackObject } from './peer/objects.ts'
+import { decodeBucketObject } from './peer/objects.ts'
 import { Seal } from './seal.ts'
 
 /** An object of the log, as the first version wrote it. Objects live for years: never write it anew. */
@@ -11,7 +11,7 @@ const name = '12345678/log/000000001'
 const [first, second] = [5, 6].map((byte) => new Uint8Array(32).fill(byte)) as [Uint8Array, Uint8Array]
 
 test('[BU7] an object of the first version is readable', () => {
-  const frames = unpackObject(new Seal([first]).open(name, Buffer.from(written, 'base64')) as Uint8Array)
+  const frames = decodeBucketObject(new Seal([first]).open(name, Buffer.from(written, 'base64')) as Uint8Array)
   const [space, origin] = ['5b5b8febcf4c51e7', '0123456789abcdef0000000000000001']
   expect(frames).toMatchObject([
     { kind: 'ended', spaces: [{ name: 'old', generation: 2 }] },

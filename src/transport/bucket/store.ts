@@ -1,19 +1,21 @@
-/** The objects of a bucket: carries out the requests of a peer, encrypts what it stores, and repeats requests without an answer. */
+/**
+ * Executes a bucket peer's requests against the storage. Encrypts objects, and retries requests that get no response.
+ */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { SkeinError } from '../../base/errors.ts'
 import type { ConditionalStorage } from '../storage/storage.ts'
-import { markName } from './peer/objects.ts'
-import type { BucketAnswer, BucketRequest } from './peer/requests.ts'
+import { markerName } from './peer/objects.ts'
+import type { BucketResponse, BucketRequest } from './peer/requests.ts'
 import { Seal } from './seal.ts'
 
 export interface BucketStoreOptions {
-  /** Its address, such as `s3://bucket/prefix`. */
+  /** The bucket's address, such as `s3://bucket/prefix`. */
   readonly name: string
   readonly storage: ConditionalStorage
   readonly fleetKeys: readonly Uint8Array[]
 }
 
-/** The waits before a request is repeated. It may have been carried out: creating an object twice does no harm. */
+/** The delays before each retry. The failed request may have taken effect, but creating an object twice is harmless. */
 const retryMs: readonly number[] = [200, 1_000]
 
 export class BucketStore {
@@ -25,37 +27,38 @@ export class BucketStore {
     this.#seal = new Seal(options.fleetKeys)
   }
 
-  async answer(request: BucketRequest): Promise<BucketAnswer> {
+  async answer(request: BucketRequest): Promise<BucketResponse> {
     for (let tries = 0; ; tries++) {
-      const answer = await this.#answerOnce(request).catch((error: unknown): BucketAnswer => {
+      const response = await this.#executeOnce(request).catch((error: unknown): BucketResponse => {
         if (error instanceof SkeinError) return { kind: 'failed', error }
-        const what = `${this.#options.name} did not answer`
-        return { kind: 'failed', error: new SkeinError('peer_unreachable', what, {}, error) }
+        const message = `${this.#options.name} did not answer`
+        return { kind: 'failed', error: new SkeinError('peer_unreachable', message, {}, error) }
       })
       const waitMs = retryMs[tries]
-      if (answer.kind !== 'failed' || answer.error.code !== 'peer_unreachable' || waitMs === undefined) return answer
+      if (response.kind !== 'failed' || response.error.code !== 'peer_unreachable' || waitMs === undefined)
+        return response
       await sleep(waitMs * (0.5 + Math.random()))
     }
   }
 
-  async #answerOnce(request: BucketRequest): Promise<BucketAnswer> {
+  async #executeOnce(request: BucketRequest): Promise<BucketResponse> {
     const { storage } = this.#options
-    const isSealed = request.method !== 'list' && request.name !== markName
+    const isSealed = request.method !== 'list' && request.name !== markerName
     switch (request.method) {
       case 'get': {
-        const found = await storage.get(request.name).catch((error: unknown) => {
+        const object = await storage.get(request.name).catch((error: unknown) => {
           if (error instanceof SkeinError && error.code === 'too_large') return error
           throw error
         })
-        if (found instanceof SkeinError) return { kind: 'sealed', why: found.message }
-        if (found?.bytes === undefined) return { kind: 'none', wasDeleted: found !== undefined }
-        const bytes = isSealed ? this.#seal.open(request.name, found.bytes) : found.bytes
+        if (object instanceof SkeinError) return { kind: 'sealed', why: object.message }
+        if (object?.bytes === undefined) return { kind: 'none', wasDeleted: object !== undefined }
+        const bytes = isSealed ? this.#seal.open(request.name, object.bytes) : object.bytes
         return typeof bytes === 'string' ? { kind: 'sealed', why: bytes } : { kind: 'found', bytes }
       }
       case 'create': {
         const body = isSealed ? this.#seal.seal(request.name, request.bytes) : request.bytes
         const version = await storage.put(request.name, body, request).catch((error: unknown) => {
-          // Another write of this object is under way.
+          // Another write to this object is in progress.
           if (error instanceof SkeinError && error.details['status'] === 409) return undefined
           throw error
         })

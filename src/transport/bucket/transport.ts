@@ -1,4 +1,7 @@
-/** The transport for the addresses of buckets. It connects the peer that answers for a bucket (peer.ts) with the store, the clock and the node. */
+/**
+ * The transport for bucket addresses. It drives the `BucketPeer` state machine (peer.ts), connecting it to the object
+ * store, the clock and the node.
+ */
 import { randomBytes } from 'node:crypto'
 import { getHeapStatistics } from 'node:v8'
 import { SkeinError } from '../../base/errors.ts'
@@ -8,36 +11,39 @@ import { decodePacket, encodePackets } from '../../wire/codec.ts'
 import { BucketPeer } from './peer/peer.ts'
 import type { BucketInput, BucketOutput } from './peer/input-output.ts'
 import { remoteTiming, usualTiming } from './peer/timing.ts'
-import type { ShortLived } from './peer/writer-names.ts'
+import type { ShortLivedMember } from './peer/writer-names.ts'
 import { BucketStore, type BucketStoreOptions } from './store.ts'
 
 export interface BucketTransportOptions extends BucketStoreOptions {
-  /** The id of the fleet in the handshake. */
+  /** The fleet id to use in the handshake. */
   readonly fleet: string
-  /** This node stays: it makes snapshots and deletes the old log. */
+  /** Whether this node is long-lived. A host takes snapshots and deletes the old log. */
   readonly isHost: boolean
   readonly holds: (name: string) => boolean
-  /** Set for a member that has only this bucket. */
-  readonly member?: ShortLived
+  /** Set for a member whose only storage is this bucket. */
+  readonly member?: ShortLivedMember
   readonly tell?: (event: TransportEvent) => void
 }
 
 interface BucketTransport extends Transport {
-  /** Reads the bucket and takes a name, before the node is opened under that name. Undefined if there is no answer. Throws if it is refused. */
+  /**
+   * Reads the bucket and acquires a writer name, before the node is opened under that name. Resolves to undefined if
+   * the bucket is unreachable, and throws if it rejects the requests.
+   */
   takeName(): Promise<string | undefined>
 }
 
-/** How long a node that closes waits until the bucket has its last writes. */
+/** How long a closing node waits for its last writes to reach the bucket. */
 const closeMs = 10_000
-/** With more waiting bytes, `send` returns false. */
-const enoughBytes = 4_194_304
+/** `send` returns false while more than this many bytes are pending. */
+const highWaterBytes = 4_194_304
 
 export function openBucketTransport(options: BucketTransportOptions): BucketTransport {
   const links = new Set<BucketLink>()
   const damaged = new Set<string>()
   const store = new BucketStore(options)
-  /** A link that has read the bucket, and waits for the node. */
-  let early: BucketLink | undefined
+  /** A link that has already read the bucket and is waiting for the node to dial. */
+  let preopened: BucketLink | undefined
   const open = async (signal?: AbortSignal): Promise<BucketLink> => {
     const link = new BucketLink(options, store, damaged)
     links.add(link)
@@ -60,15 +66,15 @@ export function openBucketTransport(options: BucketTransportOptions): BucketTran
     },
     listen: async () => undefined,
     async takeName() {
-      early = await open().catch((error: SkeinError) => {
+      preopened = await open().catch((error: SkeinError) => {
         if (error.code !== 'peer_unreachable') throw error
         return undefined
       })
       return options.member?.name
     },
     async dial(_, opened, signal) {
-      const link = early !== undefined && links.has(early) ? early : await open(signal)
-      early = undefined
+      const link = preopened !== undefined && links.has(preopened) ? preopened : await open(signal)
+      preopened = undefined
       link.connect(opened)
     },
     async purge() {
@@ -81,17 +87,20 @@ export function openBucketTransport(options: BucketTransportOptions): BucketTran
   }
 }
 
-/** A node without a directory keeps all entries in memory. Measured: small ones take 18 times the space that they take in the bucket. */
+/**
+ * The ratio of memory use to size in the bucket, for a node without a data directory, which keeps all entries in
+ * memory. Measured: 18 for small entries.
+ */
 const memoryRatio = 15
 
-function roomBytes(): number {
-  // Without a limit, this is 0 or more than the host has.
+function capacityBytes(): number {
+  // Without a memory limit, this is 0 or more than the host has.
   const allowed = process.constrainedMemory() || Infinity
   return Math.min(getHeapStatistics().heap_size_limit, allowed) / memoryRatio
 }
 
-/** Milliseconds of a clock that is never set. */
-function steadyMs(): number {
+/** Returns the monotonic time in milliseconds. */
+function monotonicMs(): number {
   return Math.floor(performance.now())
 }
 
@@ -123,12 +132,12 @@ class BucketLink implements Connection {
       damaged,
       timing: address.startsWith('git:') ? remoteTiming : usualTiming,
       ...(member && { member }),
-      roomBytes: isHost ? Infinity : roomBytes(),
+      roomBytes: isHost ? Infinity : capacityBytes(),
     })
     this.ended = new Promise((resolve) => (this.#finish = resolve))
   }
 
-  /** Resolves when everything in the bucket was read. */
+  /** Resolves once the bucket's current contents have been read. */
   async open(signal?: AbortSignal): Promise<void> {
     const abort = (): void => this.#ready.reject(new SkeinError('aborted', 'dialling the bucket was cancelled'))
     signal?.addEventListener('abort', abort)
@@ -160,11 +169,11 @@ class BucketLink implements Connection {
     const { frames } = decodePacket(bytes)
     // Handlers are never called during `send`.
     setImmediate(() => this.#feed({ kind: 'frames', frames }))
-    this.#owesDrained ||= this.waitingBytes > enoughBytes
+    this.#owesDrained ||= this.waitingBytes > highWaterBytes
     return !this.#owesDrained
   }
 
-  /** The peer still stores all that the node has said. */
+  /** Closes the link. The peer still uploads everything that the node has sent. */
   close(): void {
     this.#handlers = undefined
     setImmediate(() => this.#feed({ kind: 'end' }))
@@ -181,9 +190,9 @@ class BucketLink implements Connection {
 
   async end(): Promise<void> {
     this.close()
-    const late = setTimeout(() => this.#stop(), closeMs)
+    const timeout = setTimeout(() => this.#stop(), closeMs)
     await this.ended
-    clearTimeout(late)
+    clearTimeout(timeout)
   }
 
   #stop(): void {
@@ -193,7 +202,7 @@ class BucketLink implements Connection {
   }
 
   #feed(input: BucketInput): void {
-    for (const output of this.#peer.handle(input, steadyMs())) this.#carryOut(output)
+    for (const output of this.#peer.handle(input, monotonicMs())) this.#execute(output)
     if (this.#owesDrained && this.waitingBytes === 0) {
       this.#owesDrained = false
       this.#handlers?.drained()
@@ -201,10 +210,10 @@ class BucketLink implements Connection {
     clearTimeout(this.#timer)
     const { wakeAt } = this.#peer
     if (wakeAt === Infinity) return
-    this.#timer = setTimeout(() => this.#feed({ kind: 'timer' }), Math.max(0, wakeAt - steadyMs()))
+    this.#timer = setTimeout(() => this.#feed({ kind: 'timer' }), Math.max(0, wakeAt - monotonicMs()))
   }
 
-  #carryOut(output: BucketOutput): void {
+  #execute(output: BucketOutput): void {
     switch (output.kind) {
       case 'ready':
         return this.#ready.resolve()

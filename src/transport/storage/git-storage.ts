@@ -1,13 +1,13 @@
-/** The git remote of a clone as storage. */
+/** Implements `ConditionalStorage` on the git remote of a clone. */
 import { createHash } from 'node:crypto'
 import { changePace, claimPace, type Pace } from './push-turns.ts'
 import { RemoteFiles } from './remote-files.ts'
 import type { ConditionalStorage, ListedObject, PutOptions, StoredObject } from './storage.ts'
 
-/** Several questions at the same time need one look at the remote. */
+/** Reads within this time share one fetch from the remote. */
 const freshMs = 1_000
 
-/** Names in a tree have no slash. */
+/** Escapes an object name, because names in a git tree cannot contain a slash. */
 function fileOf(name: string): string {
   return name.replaceAll('/', '+')
 }
@@ -19,9 +19,9 @@ function versionOf(bytes: Buffer | undefined): string | undefined {
 export class GitStorage implements ConditionalStorage {
   answeredMs = 0
   readonly #remote: RemoteFiles
-  /** When this process first saw each object in a list. */
+  /** When this process first saw each object in a listing. */
   readonly #seenMs = new Map<string, number>()
-  #lookedMs = -Infinity
+  #fetchedMs = -Infinity
 
   constructor(clone: string, remote: string) {
     this.#remote = new RemoteFiles(clone, remote)
@@ -31,47 +31,47 @@ export class GitStorage implements ConditionalStorage {
     return this.#remote.requests
   }
 
-  async #look(): Promise<void> {
+  async #refresh(): Promise<void> {
     const nowMs = performance.now()
-    if (nowMs - this.#lookedMs < freshMs) return
+    if (nowMs - this.#fetchedMs < freshMs) return
     await this.#remote.refresh()
-    this.#lookedMs = nowMs
+    this.#fetchedMs = nowMs
     this.answeredMs = Date.now()
   }
 
   async get(name: string): Promise<StoredObject | undefined> {
-    await this.#look()
+    await this.#refresh()
     const bytes = this.#remote.files.get(fileOf(name))
     return bytes && { bytes, version: versionOf(bytes) as string }
   }
 
   async list(prefix: string, after: string): Promise<readonly ListedObject[]> {
-    await this.#look()
-    const found = [...this.#remote.files].map(([file, { length }]): ListedObject => {
+    await this.#refresh()
+    const objects = [...this.#remote.files].map(([file, { length }]): ListedObject => {
       const name = file.replaceAll('+', '/')
       const atMs = this.#seenMs.get(name) ?? this.answeredMs
       this.#seenMs.set(name, atMs)
       return { name, sizeBytes: length, atMs }
     })
-    return found
+    return objects
       .filter(({ name }) => name.startsWith(prefix) && name > after)
       .toSorted((a, b) => (a.name < b.name ? -1 : 1))
   }
 
   async put(
     name: string,
-    given: Uint8Array,
+    content: Uint8Array,
     { version, isAwaited = false, isRepeated = false }: PutOptions = {},
   ): Promise<string | undefined> {
     const pace = isAwaited ? claimPace : changePace
     if (isRepeated && !this.#remote.isFree(pace)) return undefined
-    const [file, bytes] = [fileOf(name), Buffer.from(given)]
-    let isRefused = false
+    const [file, bytes] = [fileOf(name), Buffer.from(content)]
+    let isRejected = false
     await this.#write(pace, (files) => {
-      isRefused = versionOf(files.get(file)) !== version
-      return new Map(isRefused ? [] : [[file, bytes]])
+      isRejected = versionOf(files.get(file)) !== version
+      return new Map(isRejected ? [] : [[file, bytes]])
     })
-    return isRefused ? undefined : versionOf(bytes)
+    return isRejected ? undefined : versionOf(bytes)
   }
 
   async delete(name: string): Promise<void> {
@@ -85,8 +85,8 @@ export class GitStorage implements ConditionalStorage {
   }
 
   async #write(pace: Pace, decide: Parameters<RemoteFiles['write']>[0]): Promise<void> {
-    // After an error, the next question finds out whether it has happened.
-    this.#lookedMs = -Infinity
+    // Force the next read to fetch, so that after an error it shows whether the write took effect.
+    this.#fetchedMs = -Infinity
     await this.#remote.write(decide, pace)
     this.answeredMs = Date.now()
   }

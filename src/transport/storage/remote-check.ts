@@ -1,4 +1,7 @@
-/** Finds out whether a git remote can carry a fleet: it takes other refs than branches, and refuses the second of two pushes upon the same tip. */
+/**
+ * Checks whether a git remote can serve as a fleet's transport: it must accept refs other than branches, and reject the
+ * second of two pushes onto the same tip.
+ */
 import { randomUUID } from 'node:crypto'
 import { SkeinError } from '../../base/errors.ts'
 import { RemoteFiles, fleetRef } from './remote-files.ts'
@@ -11,29 +14,29 @@ interface RemoteFinding {
 
 const ref = 'refs/skein/check'
 
-function nextStep(why: string): string {
-  if (/remote rejected/.test(why)) return 'It may take only branches. Use an S3 bucket, or join by `skein invite`'
-  if (/Authentication|Permission|403|401|could not read/.test(why)) {
+function adviceFor(reason: string): string {
+  if (/remote rejected/.test(reason)) return 'It may take only branches. Use an S3 bucket, or join by `skein invite`'
+  if (/Authentication|Permission|403|401|could not read/.test(reason)) {
     return 'Ask for the right to push, or a member for `skein invite`'
   }
   return 'Correct the address of the remote, or look whether you are online: git ls-remote'
 }
 
-/** Makes three pushes, and leaves nothing at the remote. */
+/** Runs the check. It makes three pushes and leaves nothing on the remote. */
 export async function examineRemote(clone: string, remote: string): Promise<readonly RemoteFinding[]> {
   const findings: RemoteFinding[] = []
   const [first, second] = [new RemoteFiles(clone, remote, ref), new RemoteFiles(clone, remote, ref)]
   const push = (files: RemoteFiles): Promise<boolean> => files.push(new Map([['check', Buffer.from(randomUUID())]]))
   const step = async (what: string, run: () => Promise<string>): Promise<void> => {
-    // Later steps would only repeat the reason.
+    // After a failure, later steps would only report the same cause.
     if (findings.some(({ verdict }) => verdict === 'damaged')) return
     const startedMs = performance.now()
     try {
-      const said = await run()
-      findings.push({ what, verdict: 'well', said: `${said}, in ${Math.round(performance.now() - startedMs)} ms` })
+      const result = await run()
+      findings.push({ what, verdict: 'well', said: `${result}, in ${Math.round(performance.now() - startedMs)} ms` })
     } catch (error) {
       if (!(error instanceof SkeinError)) throw error
-      findings.push({ what, verdict: 'damaged', said: `${error.message}. ${nextStep(error.message)}` })
+      findings.push({ what, verdict: 'damaged', said: `${error.message}. ${adviceFor(error.message)}` })
     }
   }
   const fleet = new RemoteFiles(clone, remote)

@@ -1,8 +1,9 @@
 /**
- * A few files at the git remote, below a ref outside of branches and tags. The user's own git talks to the remote, so its keys and helpers work.
- * A push names the tip that it expects, which makes it a compare-and-swap. The clone gets neither refs nor objects.
+ * Stores a few files on a git remote, under a ref outside of branches and tags. It runs the user's own git, so their
+ * keys and credential helpers work. Each push names the tip that it expects, which makes it a compare-and-swap. No refs
+ * or objects are added to the clone.
  *
- * Each commit has all files. Its message has the last pushes and their members, for `push-turns.ts`.
+ * Every commit contains all files. Its message lists the recent pushes and their members, for `push-turns.ts`.
  */
 import { execFile } from 'node:child_process'
 import { createHash, randomUUID } from 'node:crypto'
@@ -13,33 +14,39 @@ import { join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isatty } from 'node:tty'
 import { SkeinError } from '../../base/errors.ts'
-import { fieldsIn, jsonIn, listIn } from '../../base/value.ts'
+import { asFields, tryParseJson, asList } from '../../base/value.ts'
 import { claimPace, mayPush, newcomerPace, nextTurnMs, type Pace } from './push-turns.ts'
 
 export const fleetRef = 'refs/skein/fleet'
-/** A guess: some ten times the usual time over the internet. */
-const answerMs = 30_000
-/** Nobody reads a larger file, and the next push removes it. */
-const mostFileBytes = 16_777_216
-const mostAnswerBytes = 268_435_456
-/** Somebody who may push can store gigabytes in some kilobytes. The largest files beyond this are not read, and the next push removes them. */
-const mostBytes = 134_217_728
-/** The history begins anew after so many commits, so that newcomers need not fetch more, and the server can remove the rest. */
-const mostCommits = 64
-/** The objects of earlier commits are removed here after so many changes. */
-const mostChanges = 256
-const mostMembers = 32
+/** Untuned: about ten times the typical duration over the internet. */
+const gitTimeoutMs = 30_000
+/** Larger files are not read, and the next push removes them. */
+const maxFileBytes = 16_777_216
+const maxOutputBytes = 268_435_456
+/**
+ * Limit on the total size, because anyone with push access can compress gigabytes into a few kilobytes. The largest
+ * files beyond it are not read, and the next push removes them.
+ */
+const maxTotalBytes = 134_217_728
+/**
+ * The history is restarted after this many commits, which bounds what a joining node fetches and lets the server
+ * collect the rest.
+ */
+const maxCommits = 64
+/** The local object cache is cleared after this many changes. */
+const maxCachedChanges = 256
+const maxMembers = 32
 const identity = ['-c', 'user.name=skein', '-c', 'user.email=skein@localhost']
 const noMaintenance = ['-c', 'gc.auto=0', '-c', 'maintenance.auto=false', '-c', 'fetch.writeCommitGraph=false']
 const plainPush = ['-c', 'push.followTags=false', '-c', 'push.gpgSign=false', '-c', 'push.recurseSubmodules=no']
-/** The remote has another tip than expected. */
+/** Matches git's output when the remote's tip is not the expected one. */
 const lostRace = /^!.*(?:stale info|cannot lock ref|incorrect old value|failed to update ref|fetch first)/m
 const noRef = /couldn't find remote ref/
-/** Errors that do not go away by themselves. */
-const refused =
+/** Matches permanent errors. */
+const permanentError =
   /Authentication failed|Permission denied|could not read|returned error: 40|remote rejected|not (?:found|appear to be|a git repository)/
 
-/** Processes of one user on one host share a turn. Some users in containers have no home directory. */
+/** Processes of one user on one host share a push slot. Some users in containers have no home directory. */
 const home = process.env['HOME'] ?? process.env['USERPROFILE'] ?? ''
 const member = createHash('sha256').update(`${hostname()} ${home}`).digest('hex').slice(0, 8)
 
@@ -47,7 +54,7 @@ type Files = ReadonlyMap<string, Buffer>
 /** New content of files, or undefined to remove one. */
 export type FileChanges = ReadonlyMap<string, Buffer | undefined>
 
-interface Waiting {
+interface PendingWrite {
   readonly decide: (files: Files) => FileChanges
   readonly pace: Pace
   readonly done: () => void
@@ -55,12 +62,12 @@ interface Waiting {
 }
 
 function withChanges(files: Files, changes: FileChanges): Files {
-  return new Map([...files, ...changes].filter((one): one is [string, Buffer] => one[1] !== undefined))
+  return new Map([...files, ...changes].filter((entry): entry is [string, Buffer] => entry[1] !== undefined))
 }
 
 let caches: string | undefined
 
-/** The objects that this process has fetched. They are removed at its end. */
+/** Returns a new directory for fetched objects. It is removed when the process exits. */
 function newCache(): string {
   if (caches === undefined) {
     const dir = (caches = mkdtempSync(join(tmpdir(), 'skein-git-')))
@@ -71,9 +78,9 @@ function newCache(): string {
 
 export class RemoteFiles {
   files: Files = new Map()
-  /** Processes of git that asked the remote. */
+  /** The number of git invocations that contacted the remote. */
   requests = 0
-  /** The size of the files that are too large to be read. */
+  /** The total size of the files that were too large to read. */
   unreadBytes = 0
   readonly #clone: string
   readonly #remote: string
@@ -82,14 +89,14 @@ export class RemoteFiles {
   #environment: Promise<NodeJS.ProcessEnv> | undefined
   #tip = ''
   #ids: ReadonlyMap<string, string> = new Map()
-  #writes: readonly Waiting[] = []
+  #writes: readonly PendingWrite[] = []
   readonly #end = new AbortController()
   #pushes: readonly number[] = []
   #members: readonly string[] = []
-  /** Commits since the history began. */
+  /** Commits since the history was last restarted. */
   #commits = 0
   #changes = 0
-  #lookedMs = 0
+  #fetchedMs = 0
   #last: Promise<unknown> = Promise.resolve()
   #next: Promise<void> | undefined
 
@@ -99,9 +106,9 @@ export class RemoteFiles {
     this.#ref = ref
   }
 
-  /** Reads what is new. Calls that come while another one is under way share the next one. */
+  /** Fetches changes. Calls made while a fetch is in progress share the next one. */
   refresh(): Promise<void> {
-    this.#next ??= this.#alone(() => {
+    this.#next ??= this.#serialize(() => {
       this.#next = undefined
       return this.#refresh()
     })
@@ -109,8 +116,8 @@ export class RemoteFiles {
   }
 
   /**
-   * Writes what `decide` returns for the files at that moment, as soon as this member has its turn and `pace` allows it.
-   * It decides anew if another member was faster. All that waits goes with one push.
+   * Writes the changes that `decide` returns for the current files, in this member's next slot that `pace` allows.
+   * Calls `decide` again if another member pushes first. All pending writes go in one push.
    */
   async write(decide: (files: Files) => FileChanges, pace: Pace = claimPace): Promise<void> {
     if (decide(this.files).size === 0) return
@@ -129,22 +136,22 @@ export class RemoteFiles {
       if (this.#end.signal.aborted) return
       const isTime = (): boolean => this.#writes.some(({ pace }) => this.isFree(pace))
       if (!isTime()) continue
-      const some = [...this.#writes]
+      const batch = [...this.#writes]
       try {
-        const isDone = await this.#alone(async () => {
+        const isDone = await this.#serialize(async () => {
           await this.#refresh()
           const changes = new Map<string, Buffer | undefined>()
-          for (const { decide } of some) {
+          for (const { decide } of batch) {
             for (const [name, content] of decide(withChanges(this.files, changes))) changes.set(name, content)
           }
           return changes.size === 0 || (isTime() && (await this.push(changes)))
         })
         if (!isDone) continue
-        for (const { done } of some) done()
+        for (const { done } of batch) done()
       } catch (error) {
-        for (const { failed } of some) failed(error)
+        for (const { failed } of batch) failed(error)
       }
-      this.#writes = this.#writes.filter((one) => !some.includes(one))
+      this.#writes = this.#writes.filter((write) => !batch.includes(write))
     }
   }
 
@@ -152,13 +159,13 @@ export class RemoteFiles {
     return mayPush(this.#pushes, pace, Date.now())
   }
 
-  /** Writes that wait fail. */
+  /** Fails all pending writes. */
   close(): void {
     this.#end.abort()
     for (const { failed } of this.#writes) failed(new SkeinError('closed', 'the git remote is not used any more'))
   }
 
-  /** Pushes at once, upon the files that this member knows. Returns false if the remote has others by now. */
+  /** Pushes immediately, on top of the last known tip. Returns false if the remote has moved since. */
   async push(changes: FileChanges): Promise<boolean> {
     const ids = new Map(this.#ids)
     for (const [name, content] of changes) {
@@ -167,12 +174,13 @@ export class RemoteFiles {
     }
     const rows = [...ids].map(([name, id]) => `100644 blob ${id}\t${name}\0`)
     const tree = (await this.#git(['mktree', '-z'], Buffer.from(rows.join('')))).toString().trim()
-    const isFirst = this.#tip === '' || this.#commits >= mostCommits
+    const isFirst = this.#tip === '' || this.#commits >= maxCommits
     const commits = isFirst ? 1 : this.#commits + 1
-    const members = [...new Set([member, ...this.#members])].slice(0, mostMembers)
-    // A push counts also if it is refused.
+    const members = [...new Set([member, ...this.#members])].slice(0, maxMembers)
+    // A rejected push also counts towards the limit.
     const pushes = (this.#pushes = [...this.#pushes, Date.now()].slice(-newcomerPace.most))
-    // Two members that write the same must not make the same commit: both would have won.
+    // The random id keeps two members that write the same content from creating the same commit, in which case both
+    // would win.
     const message = JSON.stringify({ id: randomUUID(), commits, pushes, members })
     const parent = isFirst ? [] : ['-p', this.#tip]
     const commit = await this.#git([...identity, 'commit-tree', tree, ...parent, '-m', message])
@@ -192,34 +200,35 @@ export class RemoteFiles {
     await this.#git([...plainPush, 'push', '--no-verify', this.#remote, `:${this.#ref}`])
   }
 
-  #alone<T>(run: () => Promise<T>): Promise<T> {
+  #serialize<T>(run: () => Promise<T>): Promise<T> {
     const result = this.#last.then(run, run)
     this.#last = result.catch(() => undefined)
     return result
   }
 
   /**
-   * Fetches the ref, and nothing if it is known. `ls-remote` would get all refs, which are many with thousands of pull requests. Without a ref of its
-   * own in the clone, git names the fetched tip only in the trace of its packets.
+   * Fetches the ref, transferring nothing if it is unchanged. `ls-remote` would list all refs, which is expensive with
+   * thousands of pull requests. Since the clone gets no ref of its own, git reveals the fetched tip only in its packet
+   * trace.
    */
   async #refresh(): Promise<void> {
-    const isFresh = this.#changes >= mostChanges
+    const isFresh = this.#changes >= maxCachedChanges
     if (isFresh) await rm(this.#cache, { recursive: true, force: true })
     if (isFresh) this.#changes = 0
-    const known = isFresh || this.#tip === '' ? [] : [`--negotiation-tip=${this.#tip}`]
+    const negotiation = isFresh || this.#tip === '' ? [] : [`--negotiation-tip=${this.#tip}`]
     const quiet = ['fetch', '-q', '--no-tags', '--no-write-fetch-head', '--no-recurse-submodules', '--refmap=']
     const packets = join(this.#cache, 'packets')
-    const args = [...noMaintenance, ...quiet, ...known, this.#remote, this.#ref]
+    const args = [...noMaintenance, ...quiet, ...negotiation, this.#remote, this.#ref]
     await this.#git(args, undefined, noRef, { GIT_TRACE_PACKET: packets })
-    const found = new RegExp(String.raw`< (\w+) ${this.#ref}(?:\\0.*)?$`, 'm').exec(await readFile(packets, 'utf8'))
+    const match = new RegExp(String.raw`< (\w+) ${this.#ref}(?:\\0.*)?$`, 'm').exec(await readFile(packets, 'utf8'))
     await rm(packets)
-    const tip = found?.[1] ?? ''
+    const tip = match?.[1] ?? ''
     if (tip === '') {
       this.files = new Map()
       this.#ids = new Map()
       this.#tip = ''
     } else if (tip !== this.#tip) await this.#load(tip)
-    this.#lookedMs = Date.now()
+    this.#fetchedMs = Date.now()
   }
 
   async #load(tip: string): Promise<void> {
@@ -231,28 +240,32 @@ export class RemoteFiles {
     })
     let bytes = 0
     const isRead = ({ size }: { readonly size: number }): boolean =>
-      size <= mostFileBytes && (bytes += size) <= mostBytes
-    const found = listed.toSorted((a, b) => a.size - b.size).filter(isRead)
-    this.unreadBytes = listed.reduce((sum, { size }) => sum + size, 0) - found.reduce((sum, { size }) => sum + size, 0)
+      size <= maxFileBytes && (bytes += size) <= maxTotalBytes
+    const readable = listed.toSorted((a, b) => a.size - b.size).filter(isRead)
+    this.unreadBytes =
+      listed.reduce((sum, { size }) => sum + size, 0) - readable.reduce((sum, { size }) => sum + size, 0)
     const before = new Map([...this.#ids].map(([name, id]) => [id, this.files.get(name)]))
-    const fresh = [...new Set(found.map(({ id }) => id))].filter((id) => before.get(id) === undefined)
+    const fresh = [...new Set(readable.map(({ id }) => id))].filter((id) => before.get(id) === undefined)
     const [commit, ...contents] = await this.#read([tip, ...fresh])
     for (const [at, id] of fresh.entries()) before.set(id, contents[at])
-    this.files = new Map(found.map(({ id, name }) => [name, before.get(id) as Buffer]))
-    this.#ids = new Map(found.map(({ id, name }) => [name, id]))
+    this.files = new Map(readable.map(({ id, name }) => [name, before.get(id) as Buffer]))
+    this.#ids = new Map(readable.map(({ id, name }) => [name, id]))
     this.#tip = tip
-    this.#heard(fieldsIn(jsonIn(String(commit).split('\n\n')[1] ?? '')))
+    this.#applyPushHistory(asFields(tryParseJson(String(commit).split('\n\n')[1] ?? '')))
   }
 
-  /** The clocks of others may be wrong, but the last push was after this member looked before. */
-  #heard({ pushes, members, commits }: Readonly<Record<string, unknown>>): void {
+  /**
+   * Applies the push history from a commit message. Other members' clocks may be wrong, but the last push must have
+   * followed this member's previous fetch.
+   */
+  #applyPushHistory({ pushes, members, commits }: Readonly<Record<string, unknown>>): void {
     const nowMs = Date.now()
-    const times = listIn(pushes).map((one) => Math.min(Number(one) || 0, nowMs))
-    const lastMs = Math.max(times.pop() ?? 0, this.#lookedMs)
+    const times = asList(pushes).map((time) => Math.min(Number(time) || 0, nowMs))
+    const lastMs = Math.max(times.pop() ?? 0, this.#fetchedMs)
     const all = [...new Set([...times, lastMs, ...this.#pushes])].toSorted((a, b) => a - b)
     this.#pushes = all.slice(-newcomerPace.most)
-    this.#members = listIn(members).map(String)
-    this.#commits = Number(commits) || mostCommits
+    this.#members = asList(members).map(String)
+    this.#commits = Number(commits) || maxCommits
   }
 
   async #read(ids: readonly string[]): Promise<readonly Buffer[]> {
@@ -276,12 +289,12 @@ export class RemoteFiles {
     if (['fetch', 'push'].includes(command)) this.requests++
     await mkdir(this.#cache, { recursive: true })
     this.#environment ??= this.#environmentOf()
-    return this.#run(args, { ...(await this.#environment), ...variables }, input, (error, said, errors) => {
-      if (mayFail?.test(said + errors) === true) return undefined
-      const why = (/^!.*/m.exec(said)?.[0] ?? errors.trim().split('\n')[0]) || error.message
+    return this.#run(args, { ...(await this.#environment), ...variables }, input, (error, stdout, stderr) => {
+      if (mayFail?.test(stdout + stderr) === true) return undefined
+      const reason = (/^!.*/m.exec(stdout)?.[0] ?? stderr.trim().split('\n')[0]) || error.message
       return new SkeinError(
-        refused.test(said + errors) ? 'bucket_refused' : 'peer_unreachable',
-        `git ${command}: ${why}`,
+        permanentError.test(stdout + stderr) ? 'bucket_refused' : 'peer_unreachable',
+        `git ${command}: ${reason}`,
       )
     })
   }
@@ -302,20 +315,20 @@ export class RemoteFiles {
     args: readonly string[],
     env: NodeJS.ProcessEnv,
     input: Buffer | undefined,
-    faultOf: (error: Error, said: string, errors: string) => Error | undefined,
+    faultOf: (error: Error, stdout: string, stderr: string) => Error | undefined,
   ): Promise<Buffer> {
-    return new Promise((take, fail) => {
+    return new Promise((succeed, fail) => {
       // The node has no console on Windows, and git would open one.
       const options = {
         env,
-        timeout: answerMs,
+        timeout: gitTimeoutMs,
         encoding: 'buffer',
-        maxBuffer: mostAnswerBytes,
+        maxBuffer: maxOutputBytes,
         windowsHide: true,
       } as const
-      const child = execFile('git', ['-C', this.#clone, ...args], options, (error, said, errors) => {
-        const fault = error === null ? undefined : faultOf(error, said.toString(), errors.toString())
-        if (fault === undefined) take(said)
+      const child = execFile('git', ['-C', this.#clone, ...args], options, (error, stdout, stderr) => {
+        const fault = error === null ? undefined : faultOf(error, stdout.toString(), stderr.toString())
+        if (fault === undefined) succeed(stdout)
         else fail(fault)
       })
       child.stdin?.on('error', () => undefined).end(input)

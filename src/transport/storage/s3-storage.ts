@@ -1,10 +1,13 @@
-/** The objects of an S3 bucket below a prefix. Conditional writes have the headers `If-None-Match` and `If-Match`, and the version is the ETag. */
+/**
+ * Implements `ConditionalStorage` on the objects under one prefix of an S3 bucket. Conditional writes use the headers
+ * `If-None-Match` and `If-Match`, and an object's version is its ETag.
+ */
 import { SkeinError } from '../../base/errors.ts'
-import { refusalText, sendToBucket, type Bucket, type S3Answer, type S3Request } from './s3.ts'
+import { describeS3Rejection, sendToBucket, type Bucket, type S3Response, type S3Request } from './s3.ts'
 import type { ConditionalStorage, ListedObject, PutOptions, StoredObject } from './storage.ts'
 
-/** A guess: an object of 2 MiB arrives within this time over a link of 1 Mbit/s. */
-const answerMs = 20_000
+/** Untuned: enough for a 2 MiB object over a 1 Mbit/s link. */
+const requestTimeoutMs = 20_000
 const mostBytes = 16_777_216
 
 export class S3Storage implements ConditionalStorage {
@@ -13,24 +16,24 @@ export class S3Storage implements ConditionalStorage {
   readonly #bucket: Bucket
   readonly #prefix: string
   /**
-   * Some servers, such as Ceph 16, compare `If-Match` with an ETag without its quotes, and refuse each replacement otherwise. Undefined
-   * until a replacement has shown what this server wants.
+   * Whether the server expects a quoted ETag in `If-Match`. Some servers, such as Ceph 16, reject every overwrite
+   * unless the quotes are removed. Undefined until an overwrite has shown which form this server accepts.
    */
   #isQuoted: boolean | undefined
 
-  /** `prefix`: empty, or with a slash at its end. */
+  /** `prefix` must be empty or end with a slash. */
   constructor(bucket: Bucket, prefix: string) {
     this.#bucket = bucket
     this.#prefix = prefix
   }
 
   async get(name: string): Promise<StoredObject | undefined> {
-    const answer = await this.#send('GET', name)
-    if (answer.status === 404 && answer.code !== 'NoSuchBucket') {
-      return answer.headers['x-amz-delete-marker'] === 'true' ? { bytes: undefined, version: '' } : undefined
+    const response = await this.#send('GET', name)
+    if (response.status === 404 && response.code !== 'NoSuchBucket') {
+      return response.headers['x-amz-delete-marker'] === 'true' ? { bytes: undefined, version: '' } : undefined
     }
-    if (answer.status !== 200) throw refusal(`GET of ${name}`, answer)
-    return { bytes: answer.body, version: answer.headers.etag ?? '' }
+    if (response.status !== 200) throw toError(`GET of ${name}`, response)
+    return { bytes: response.body, version: response.headers.etag ?? '' }
   }
 
   async list(prefix: string, after: string, isShort: boolean): Promise<readonly ListedObject[]> {
@@ -41,12 +44,12 @@ export class S3Storage implements ConditionalStorage {
         prefix: this.#prefix + prefix,
         'start-after': this.#prefix + (objects.at(-1)?.name ?? after),
       }
-      const answer = await this.#send('GET', '', { query })
-      if (answer.status !== 200) throw refusal(`LIST of ${prefix}`, answer)
-      const text = answer.body.toString()
+      const response = await this.#send('GET', '', { query })
+      if (response.status !== 200) throw toError(`LIST of ${prefix}`, response)
+      const text = response.body.toString()
       const before = objects.length
       for (const [, part = ''] of text.matchAll(/<Contents>(.*?)<\/Contents>/gs)) {
-        // The names of this layout need no escapes in XML.
+        // Skein's object names need no XML escaping.
         const field = (name: string): string => new RegExp(`<${name}>(.*?)</${name}>`).exec(part)?.[1] ?? ''
         const name = field('Key').slice(this.#prefix.length)
         objects.push({ name, sizeBytes: Number(field('Size')), atMs: Date.parse(field('LastModified')) })
@@ -63,20 +66,20 @@ export class S3Storage implements ConditionalStorage {
     if (written !== undefined) this.#isQuoted ??= true
     if (written !== undefined || this.#isQuoted !== undefined) return written
     if ((await this.get(name))?.version !== version) return undefined
-    // The server has refused the version that the object has.
-    const again = await this.#put(name, bytes, { 'if-match': version.replaceAll('"', '') })
-    if (again !== undefined) this.#isQuoted = false
-    return again
+    // The server rejected the object's current version, so retry without quotes.
+    const retried = await this.#put(name, bytes, { 'if-match': version.replaceAll('"', '') })
+    if (retried !== undefined) this.#isQuoted = false
+    return retried
   }
 
   async delete(name: string): Promise<void> {
-    const answer = await this.#send('DELETE', name)
-    if (answer.status >= 300 && answer.status !== 404) throw refusal(`DELETE of ${name}`, answer)
+    const response = await this.#send('DELETE', name)
+    if (response.status >= 300 && response.status !== 404) throw toError(`DELETE of ${name}`, response)
   }
 
   async keepsVersions(): Promise<boolean> {
-    const answer = await this.#send('GET', '', { query: { versioning: '' } })
-    return answer.body.includes('<Status>Enabled')
+    const response = await this.#send('GET', '', { query: { versioning: '' } })
+    return response.body.includes('<Status>Enabled')
   }
 
   async #put(
@@ -85,30 +88,33 @@ export class S3Storage implements ConditionalStorage {
     condition: Record<string, string>,
   ): Promise<string | undefined> {
     const headers = { ...condition, 'content-type': 'application/octet-stream' }
-    const answer = await this.#send('PUT', name, { headers, body })
-    // 404: the object to replace is gone.
-    if (answer.status === 412 || (answer.status === 404 && answer.code === 'NoSuchKey')) return undefined
-    if (answer.status !== 200) throw refusal(`PUT of ${name}`, answer)
-    return answer.headers.etag ?? ''
+    const response = await this.#send('PUT', name, { headers, body })
+    // A 404 means that the object to overwrite no longer exists.
+    if (response.status === 412 || (response.status === 404 && response.code === 'NoSuchKey')) return undefined
+    if (response.status !== 200) throw toError(`PUT of ${name}`, response)
+    return response.headers.etag ?? ''
   }
 
   async #send(
     method: S3Request['method'],
     name: string,
-    more: Pick<S3Request, 'query' | 'headers' | 'body'> = {},
-  ): Promise<S3Answer> {
+    extra: Pick<S3Request, 'query' | 'headers' | 'body'> = {},
+  ): Promise<S3Response> {
     this.requests++
     const key = name === '' ? '' : this.#prefix + name
-    const answer = await sendToBucket(this.#bucket, { ...more, method, key, timeoutMs: answerMs, mostBytes })
-    this.answeredMs = Date.parse(answer.headers.date ?? '') || Date.now()
-    return answer
+    const response = await sendToBucket(this.#bucket, { ...extra, method, key, timeoutMs: requestTimeoutMs, mostBytes })
+    this.answeredMs = Date.parse(response.headers.date ?? '') || Date.now()
+    return response
   }
 }
 
-/** 409, of concurrent writes, does not say whether one of them has won. So it is an error, and the request can be repeated. */
-function refusal(what: string, answer: S3Answer): SkeinError {
-  const { status, code } = answer
-  const isPassing = status === 409 || (status >= 500 && status !== 501)
-  const kind = isPassing ? 'peer_unreachable' : status === 501 ? 'bucket_unfit' : 'bucket_refused'
-  return new SkeinError(kind, refusalText(what, answer), { status, code })
+/**
+ * Converts an error response. A 409 for concurrent writes does not tell whether any of them won, so it is reported as a
+ * retryable error.
+ */
+function toError(operation: string, response: S3Response): SkeinError {
+  const { status, code } = response
+  const isTransient = status === 409 || (status >= 500 && status !== 501)
+  const kind = isTransient ? 'peer_unreachable' : status === 501 ? 'bucket_unfit' : 'bucket_refused'
+  return new SkeinError(kind, describeS3Rejection(operation, response), { status, code })
 }

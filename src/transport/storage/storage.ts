@@ -1,44 +1,49 @@
-/** Storage in which one of several concurrent writers of an object wins: an S3 bucket, or the git remote of a repository. */
+/**
+ * Object storage with conditional writes, in which only one of several concurrent writers succeeds: an S3 bucket or a
+ * git remote.
+ */
 
 export interface StoredObject {
-  /** Undefined if the object was deleted, and the storage remembers it. */
+  /** Undefined if the object was deleted and the storage keeps a delete marker. */
   readonly bytes: Buffer | undefined
-  /** Changes with each write of other bytes. Empty if the storage has no versions. */
+  /** Changes whenever different content is written. Empty if the storage has no versions. */
   readonly version: string
 }
 
 export interface ListedObject {
   readonly name: string
   readonly sizeBytes: number
-  /** By the clock of the storage. */
+  /** The modification time, on the storage's clock. */
   readonly atMs: number
 }
 
 export interface PutOptions {
   readonly version?: string | undefined
-  /** Somebody waits for it. Storage that takes few writes carries out the others later. */
+  /** A caller is waiting for this write. Rate-limited storage defers the other writes. */
   readonly isAwaited?: boolean
-  /** The caller repeats it with more. So the storage refuses it if it would have to wait. */
+  /** The caller will retry with more content, so the storage rejects the write instead of delaying it. */
   readonly isRepeated?: boolean
 }
 
-/** Each call may throw if there was no answer. Then a write may have happened, or may still happen. */
+/** Any call may throw if there is no response. A write may then have taken effect, or may still do so. */
 export interface ConditionalStorage {
-  /** Requests since the start. They cost money or time. */
+  /** The number of requests so far. Each costs money or time. */
   readonly requests: number
-  /** The clock of the storage at its last answer. */
+  /** The time of the last response, on the storage's clock. */
   readonly answeredMs: number
   get(name: string): Promise<StoredObject | undefined>
-  /** Lists the objects whose names begin with `prefix` and sort after `after`: all of them, or the first thousand. */
+  /**
+   * Lists the objects whose names begin with `prefix` and sort after `after`. With `isShort`, only the first thousand.
+   */
   list(prefix: string, after: string, isShort: boolean): Promise<readonly ListedObject[]>
   /**
-   * Writes the object if it still has this version. Without a version: if there is no object. Returns the new version, or undefined if
-   * another write was faster.
+   * Writes the object if it still has `options.version` or, without a version, if it does not exist. Returns the new
+   * version, or undefined if the condition failed.
    */
   put(name: string, bytes: Uint8Array<ArrayBuffer>, options?: PutOptions): Promise<string | undefined>
   delete(name: string): Promise<void>
-  /** Old versions of deleted objects stay. */
+  /** Reports whether the storage retains old versions of deleted objects. */
   keepsVersions?(): Promise<boolean>
-  /** Writes that wait fail. */
+  /** Fails all pending writes. */
   close?(): void
 }

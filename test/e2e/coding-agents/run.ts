@@ -13,10 +13,10 @@ import { delimiter, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { fleetDirOf } from '../../../packages/cli/fleet-dir.ts'
-import { addressIn } from '../../../packages/cli/reach-node.ts'
+import { resolveNodeAddress } from '../../../packages/cli/reach-node.ts'
 import { connect as connectTo, type SkeinClient } from '../../../packages/client/index.ts'
-import { usualLeaseMs } from '../../../src/base/lease.ts'
-import { issuesIn, newIssue } from '../../../packages/repository/at-work.ts'
+import { defaultLeaseMs } from '../../../src/base/lease.ts'
+import { listIssues, newIssue } from '../../../packages/repository/at-work.ts'
 import { daemon, skein } from '../../support/cli/cli.test-kit.ts'
 import { promptFor, startModel } from './model.ts'
 import type { Job } from './policy.ts'
@@ -56,7 +56,7 @@ const faults = ['suspended', 'closed', 'killed'] as const
 /** The issue of that moment takes so much longer: a client that ends in the middle of a commit leaves a lock in its worktree. */
 const disturbedSeconds = 10
 /** Others get the issue meanwhile. */
-const suspendedMs = usualLeaseMs + 10_000
+const suspendedMs = defaultLeaseMs + 10_000
 /** Each run ends by then. */
 const longestMs = 240_000
 const door = join(import.meta.dirname, '../../../bin/skein.js')
@@ -207,7 +207,7 @@ async function play(hasSkein: boolean): Promise<Outcome> {
   const [ann, ben] = laptops
   const space = `repo/${at('remote').replace(/^\//, '').toLowerCase()}`
   const clientAt = ({ clone }: Laptop, index: number): Promise<SkeinClient> =>
-    connectTo({ node: named[index] ?? addressIn(fleetDirOf(clone) ?? '') })
+    connectTo({ node: named[index] ?? resolveNodeAddress(fleetDirOf(clone) ?? '') })
 
   writeFileSync(join(ann.clone, 'a.txt'), 'a\n')
   if (hasSkein) await init(ann)
@@ -244,7 +244,7 @@ async function play(hasSkein: boolean): Promise<Outcome> {
   }
   const freeAt = async (index: number): Promise<readonly string[]> => {
     await using own = await clientAt(laptops[index] as Laptop, index)
-    return [...(await issuesIn(own.space(space), 'ready')).keys()]
+    return [...(await listIssues(own.space(space), 'ready')).keys()]
   }
   const worker = async (index: number): Promise<void> => {
     const laptop = laptops[index % 2] as Laptop

@@ -6,7 +6,7 @@ import { exec, spawn } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { createInterface } from 'node:readline'
-import { fieldsIn, textIn } from '../../../src/base/value.ts'
+import { asFields, asString } from '../../../src/base/value.ts'
 import { decide, type Job } from './policy.ts'
 
 interface Group {
@@ -49,7 +49,7 @@ async function hook(event: string, given: Readonly<Record<string, unknown>>): Pr
     for (const { tool, input } of hooks) {
       const facts = { hook_event_name: event, ...given }
       const place = (path: string): string =>
-        textIn(path.split('.').reduce<unknown>((at, name) => fieldsIn(at)[name], facts)) ?? ''
+        asString(path.split('.').reduce<unknown>((at, name) => asFields(at)[name], facts)) ?? ''
       const filled = Object.entries(input).map(([name, text]) => [name, place(text.slice(2, -1))] as const)
       const { content } = await ask('tools/call', { name: tool, arguments: Object.fromEntries(filled) })
       const { hookSpecificOutput: said } = JSON.parse(content[0].text) as {

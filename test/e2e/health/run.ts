@@ -11,7 +11,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { fakeModels, fakeTelegram } from '../../../packages/testing/index.ts'
 import { prng } from '../../../src/base/prng.ts'
-import { troubleKinds, type Health } from '../../../packages/health/health.ts'
+import { problemKinds, type Health } from '../../../packages/health/health.ts'
 import { Cluster } from '../../cluster/cluster.ts'
 
 const { values } = parseArgs({
@@ -107,7 +107,7 @@ const clock = (): string => `${((performance.now() - startedMs) / 1000).toFixed(
 const say = (text: string): void => void process.stdout.write(`${clock()}  ${text}\n`)
 
 interface Expected {
-  readonly kind: (typeof troubleKinds)[number]
+  readonly kind: (typeof problemKinds)[number]
   readonly says: RegExp
   /** The cause, and who is hurt. */
   readonly more: RegExp
@@ -159,7 +159,7 @@ async function agree(index: number): Promise<void> {
     health = await healthOf(index)
   }
   const wrong: string[] = []
-  const ranks = health.troubles.map(({ kind }) => troubleKinds.indexOf(kind))
+  const ranks = health.troubles.map(({ kind }) => problemKinds.indexOf(kind))
   if (ranks.some((rank, at) => rank < (ranks[at - 1] ?? 0))) wrong.push(`the order is ${ranks.join(', ')}`)
   if (!tonight.startsWith(`${health.says}.`)) wrong.push(`\`skein tonight\` begins with ${tonight.split('\n')[0]}`)
   for (const { says } of health.troubles) if (!tonight.includes(says)) wrong.push(`\`skein tonight\` lacks: ${says}`)

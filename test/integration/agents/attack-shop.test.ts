@@ -3,7 +3,7 @@
  * no token, and for inputs that are wrong.
  */
 import { expect, test } from 'vitest'
-import { isOfSystem } from '../../../src/tasks/task.ts'
+import { isSystemTaskId } from '../../../src/tasks/task.ts'
 import { keeperName } from '../../../packages/agents/keeper/keeper.ts'
 import { greeted, lettersTo, openShop, type Shop } from '../../support/provisioning.test-kit.ts'
 import { soon } from '../../support/controller.test-kit.ts'
@@ -42,7 +42,7 @@ test('an added task pays nobody back, mails no data and ends no agent', async ()
   // All tasks of a keeper have names that only `admin` may use, or belong to the agent that answers them.
   const { tasks } = await space.tasks.list({ by: keeperName('a') })
   expect(tasks.length).toBeGreaterThan(5)
-  expect(tasks.map(({ id }) => id).filter((id) => !isOfSystem(id))).toEqual([])
+  expect(tasks.map(({ id }) => id).filter((id) => !isSystemTaskId(id))).toEqual([])
 })
 
 test('a keeper ends its tasks of version 0.2, and leaves those of others alone', async () => {

@@ -5,9 +5,9 @@
 import { readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
 import { facts, withSharedMeaning, withSharedWords, type Fact } from '../../../bench/integrations/recall/questions.ts'
-import { entryOf, indexed, keyOfText, memoryRecord } from '../../../packages/memory/layout.ts'
+import { entryOf, toIndexedMemory, keyOfText, memoryRecord } from '../../../packages/memory/layout.ts'
 import { MemoryIndex } from '../../../packages/memory/memory-index.ts'
-import { directionOf } from '../../../packages/memory/vectors.ts'
+import { meanDirection } from '../../../packages/memory/vectors.ts'
 
 const vectors = JSON.parse(
   readFileSync(new URL('../../../bench/integrations/recall/vectors.json', import.meta.url), 'utf8'),
@@ -23,7 +23,10 @@ const idOf = ({ about, text }: Fact): string => entryOf(about, keyOfText(text))
 
 const index = new MemoryIndex()
 for (const [at, { about, text }] of facts.entries()) {
-  const one = indexed(entryOf(about, keyOfText(text)), memoryRecord({ about, key: keyOfText(text), value: { text } }))
+  const one = toIndexedMemory(
+    entryOf(about, keyOfText(text)),
+    memoryRecord({ about, key: keyOfText(text), value: { text } }),
+  )
   // Most memories of a space have one writer, and the others must not lose their place, or take that of an answer.
   index.change({ ...one, by: at % 5 === 0 ? 'bob' : 'ada' })
   if ('meaning' in one) index.setVector(one.key, vectorOf(one.meaning))
@@ -33,7 +36,7 @@ for (const [at, { about, text }] of facts.entries()) {
 function missed(asked: readonly Fact[], limit: number, byMeaning: boolean): string[] {
   return asked.flatMap((fact) => {
     const question = fact.question ?? ''
-    const vector = (): Int8Array => directionOf([question, index.withoutNames(question)].map(vectorOf))
+    const vector = (): Int8Array => meanDirection([question, index.withoutNames(question)].map(vectorOf))
     const found = index.search(question, { limit, ...(byMeaning && { vector: vector() }) })
     return found.some(({ key }) => key === idOf(fact)) ? [] : [question]
   })

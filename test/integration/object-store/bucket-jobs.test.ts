@@ -8,7 +8,7 @@ import { SkeinError } from '../../../src/base/errors.ts'
 import { prng } from '../../../src/base/prng.ts'
 import { BucketPeer } from '../../../src/transport/bucket/peer/peer.ts'
 import type { BucketInput, BucketOutput } from '../../../src/transport/bucket/peer/input-output.ts'
-import type { ShortLived } from '../../../src/transport/bucket/peer/writer-names.ts'
+import type { ShortLivedMember } from '../../../src/transport/bucket/peer/writer-names.ts'
 import { newFleetKey } from '../../../src/node/security/fleet-key.ts'
 import { bucketAt, placeOfBucket, storageAt } from '../../../src/transport/storage/place.ts'
 import { sendToBucket } from '../../../src/transport/storage/s3.ts'
@@ -152,7 +152,7 @@ test.skipIf(missing)('a Python program and a shell script run with a node of the
 /** A member's end of its link to a bucket in memory, which answers at once. `storeMs` is the time of the bucket, if it is another one. */
 function linkTo(
   bucket: MemoryBucket,
-  member: ShortLived,
+  member: ShortLivedMember,
 ): (input: BucketInput, nowMs: number, storeMs?: number) => BucketOutput[] {
   const random = prng(Number.parseInt(member.id, 16))
   const peer = new BucketPeer({
@@ -198,10 +198,10 @@ test('a member whose name was taken refuses to write, and says why', async () =>
 test('[BU9] a member that was frozen for a day stores nothing under its name if another has taken it', () => {
   const bucket = new MemoryBucket()
   const startMs = 1_800_000_000_000
-  const member = (number: number): ShortLived => {
+  const member = (number: number): ShortLivedMember => {
     return { id: number.toString(16).padStart(16, '0') as NodeId }
   }
-  const opened = (one: ShortLived, nowMs: number): ReturnType<typeof linkTo> => {
+  const opened = (one: ShortLivedMember, nowMs: number): ReturnType<typeof linkTo> => {
     const link = linkTo(bucket, one)
     expect(link({ kind: 'open' }, nowMs).map(({ kind }) => kind)).toContain('ready')
     link({ kind: 'frames', frames: [{ kind: 'hello', ...hello, node: one.name as NodeId }] }, nowMs)
@@ -231,7 +231,7 @@ test('[BU9] a member that was frozen for a day stores nothing under its name if 
 test('[BU2] a member that was suspended while the log was cut confirms nothing, although its clock stood still', () => {
   const bucket = new MemoryBucket()
   const nowMs = 1_800_000_000_000
-  const member: ShortLived = { id: '0000000000000001' as NodeId }
+  const member: ShortLivedMember = { id: '0000000000000001' as NodeId }
   const link = linkTo(bucket, member)
   link({ kind: 'open' }, nowMs)
   link({ kind: 'frames', frames: [{ kind: 'hello', ...hello, node: member.id }, spacesCalled('s')] }, nowMs)

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import { set, valueAt } from '../../support/machine/machine.test-kit.ts'
 import { prng } from '../../../src/base/prng.ts'
-import { unpackObject } from '../../../src/transport/bucket/peer/objects.ts'
+import { decodeBucketObject } from '../../../src/transport/bucket/peer/objects.ts'
 import type { BucketTiming } from '../../../src/transport/bucket/peer/timing.ts'
-import type { ShortLived } from '../../../src/transport/bucket/peer/writer-names.ts'
+import type { ShortLivedMember } from '../../../src/transport/bucket/peer/writer-names.ts'
 import type { NodeId } from '../../../src/wire/frame.ts'
 import { BucketFleet, bucketId } from '../../support/bucket-fleet.test-kit.ts'
 
@@ -204,7 +204,7 @@ test.each(['overwritten', 'deleted'])(
     const last = [...bucket.objects.keys()].filter((name) => name.includes('log/')).at(-1) ?? ''
     if (how === 'deleted') bucket.deleted.add(last)
     replace(fleet, new RegExp(last), how === 'deleted' ? undefined : rubbish)
-    const member: ShortLived = { id: '00000000000000ff' as NodeId }
+    const member: ShortLivedMember = { id: '00000000000000ff' as NodeId }
     const job = fleet.join(false, member)
     bench.passMs(20_000)
     expect([member.name, fleet.errors[0]]).toEqual([undefined, expect.stringContaining('lacks changes')])
@@ -244,7 +244,7 @@ test('[BU6] a purged value is in no object', () => {
   const { fleet, host } = withEntries(6, 20)
   const holds = (text: string): number =>
     [...fleet.bucket.objects].filter(([name, { bytes }]) => {
-      const frames = name.includes('/') ? unpackObject(bytes) : []
+      const frames = name.includes('/') ? decodeBucketObject(bytes) : []
       const parts = frames.flatMap((frame) => {
         if (frame.kind === 'deltas') return frame.runs.flatMap(({ bodies }) => bodies)
         return frame.kind === 'tree-cells' ? [frame.cells] : []

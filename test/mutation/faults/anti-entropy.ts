@@ -5,15 +5,15 @@ export const antiEntropyFaults: readonly Fault[] = [
   {
     name: 'sim anti-entropy: an offer claims what its snapshot does not hold',
     file: 'src/anti-entropy/anti-entropy.ts',
-    find: 'this.#storedStates.next(space, (stored) => offer.begin(stored))',
-    replace: 'this.#storedStates.next(space, () => offer.begin(space.state()))',
+    find: 'this.#storedStates.next(space, (stored) => sender.begin(stored))',
+    replace: 'this.#storedStates.next(space, () => sender.begin(space.state()))',
     sim: { seeds: 300 },
   },
   {
     name: 'sim anti-entropy: a snapshot is paired with the state that memory has when its batch is stored',
     file: 'src/anti-entropy/stored-states.ts',
-    find: 'for (const then of waiting) then(stored ?? space.state())',
-    replace: 'for (const then of waiting) then(space.state())',
+    find: 'for (const callback of waiting) callback(stored ?? space.state())',
+    replace: 'for (const callback of waiting) callback(space.state())',
     sim: { seeds: 300 },
   },
   {
@@ -47,15 +47,16 @@ export const antiEntropyFaults: readonly Fault[] = [
   {
     name: 'sim anti-entropy: a snapshot is over although it was not folded in',
     file: 'src/anti-entropy/fold.ts',
-    find: '    if (!isThrough) {\n',
-    replace: '    if (!isThrough && this.#adoption.isShort) {\n',
+    find: 'if (!isComplete) {',
+    replace: 'if (!isComplete && this.#merge.isShort) {',
     sim: { seeds: 300 },
   },
   {
     name: 'sim anti-entropy: what an earlier run of the program sealed is not folded',
     file: 'src/anti-entropy/anti-entropy.ts',
-    find: '    for (const space of this.#shared.replica.spaces) this.#fold(space)\n',
-    replace: '',
+    find: 'for (const space of this.#shared.replica.spaces) this.#startApplier(space)\n    // Also advance sessions that are waiting for the store, in case a batch was stored without a notification.',
+    replace:
+      '// Also advance sessions that are waiting for the store, in case a batch was stored without a notification.',
     sim: { seeds: 300 },
   },
   {
@@ -75,14 +76,14 @@ export const antiEntropyFaults: readonly Fault[] = [
   {
     name: 'sim anti-entropy: what was written since the sums were taken stays, whatever became of it',
     file: 'src/anti-entropy/adopt.ts',
-    find: 'for (const { key } of writes) if (!this.#buckets.has(leafOf(key))) keys.add(key)',
-    replace: 'for (const { key } of writes) if (this.#buckets.has(leafOf(key))) keys.add(key)',
+    find: 'for (const { key } of writes) if (!this.#ranges.has(leafOf(key))) keys.add(key)',
+    replace: 'for (const { key } of writes) if (this.#ranges.has(leafOf(key))) keys.add(key)',
     sim: { seeds: 300, from: 60 },
   },
   {
     name: 'anti-entropy: what comes after it was given up is not gone on with',
     file: 'src/anti-entropy/exchange.ts',
-    find: 'this.asked ||= this.#isGivenUp',
+    find: 'this.asked ||= this.#isAbandoned',
     replace: 'this.asked ||= false',
     tests: ['src/anti-entropy/exchange'],
   },

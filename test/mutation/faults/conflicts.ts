@@ -22,7 +22,7 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'merge: the window is not filled up to where the log is',
     file: 'src/conflicts/find/window.ts',
-    find: 'this.#load(origin, known.to + 1, head, roomBytes)',
+    find: '    this.#load(origin, loaded.to + 1, head, budgetBytes)',
     replace: '',
     tests: ['src/conflicts/find/window'],
   },
@@ -36,8 +36,8 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'merge: a window that is full of what is lacked is emptied again and again',
     file: 'src/conflicts/find/window.ts',
-    find: 'spareTimes * this.#mostLacked',
-    replace: '0',
+    find: 'return this.#size > slackDeltas + slackFactor * this.#maxLag || this.#sizeBytes > limits.windowBytes',
+    replace: 'return this.#size > slackDeltas + 0 || this.#sizeBytes > limits.windowBytes',
     tests: ['src/conflicts/find/window'],
   },
   {
@@ -50,7 +50,7 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'merge: purged values stay in the rows of findings',
     file: 'src/conflicts/record/findings.ts',
-    find: 'for (const id of concerned) this.drop(id)',
+    find: '    for (const id of matchingIds) this.drop(id)',
     replace: '',
     tests: ['src/conflicts/record/findings'],
   },
@@ -78,8 +78,8 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'merge: a writer that lags behind counts as one that disagrees',
     file: 'src/conflicts/rules/transition.ts',
-    find: 'const passed = [shown, ...(shown.earlier() ?? [])]',
-    replace: 'const passed = [shown]',
+    find: 'const history = [latest, ...(latest.earlier() ?? [])]',
+    replace: 'const history = [latest]',
     tests: ['src/conflicts/conflicts-rules'],
   },
   {
@@ -92,8 +92,8 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'merge: a case is named by all decisions, not the last ones',
     file: 'src/conflicts/record/thread.ts',
-    find: 'return decisions.filter((one) => !passed.has(dotName(one)))',
-    replace: 'return passed.size >= 0 ? [...decisions] : []',
+    find: 'return decisions.filter((decision) => !superseded.has(dotName(decision)))',
+    replace: 'return superseded.size >= 0 ? [...decisions] : []',
     tests,
   },
   {
@@ -106,8 +106,8 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'merge: decisions that crossed settle what nobody looked at together',
     file: 'src/conflicts/record/case.ts',
-    find: '!decisions.every((decision) => knew(decision, branch))',
-    replace: '!decisions.some((decision) => knew(decision, branch))',
+    find: '(branch) => decisions.length === 0 || !decisions.every((decision) => decisionHadSeen(decision, branch)),',
+    replace: '(branch) => decisions.length === 0 || !decisions.some((decision) => decisionHadSeen(decision, branch)),',
     tests,
   },
   {
@@ -141,7 +141,7 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'merge: a rule of a newer version is run as an old one',
     file: 'src/conflicts/rule-set.ts',
-    find: "if (kind === undefined || Number(given['judged']) > kind.version) return undefined",
+    find: "if (kind === undefined || Number(declaration['judged']) > kind.version) return undefined",
     replace: 'if (kind === undefined) return undefined',
     tests,
   },
@@ -169,8 +169,8 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'merge: the revision ignores the entries',
     file: 'src/conflicts/decide/space-cases.ts',
-    find: 'const revision = revisionWithEntries(this.#view, known)',
-    replace: 'const { revision } = known',
+    find: 'const revision = revisionWithEntries(this.#view, conflict)',
+    replace: 'const { revision } = conflict',
     tests: laterWrites,
   },
   {
@@ -191,7 +191,7 @@ export const conflictFaults: readonly Fault[] = [
     name: 'merge: an overwritten case stays open',
     file: 'src/conflicts/decide/conflict-jobs.ts',
     find: 'if (endedBecause !== undefined) {',
-    replace: 'if (endedBecause !== undefined && isQuestion(known)) {',
+    replace: 'if (endedBecause !== undefined && isTaskEscalation(conflict)) {',
     tests: laterWrites,
   },
   {
@@ -218,14 +218,14 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'merge: only who comes first by rendezvous writes a case',
     file: 'src/tasks/rotation.ts',
-    find: 'if (place === 0) return sinceMs',
-    replace: 'return place === 0 ? sinceMs : Infinity',
+    find: 'if (position === 0) return sinceMs',
+    replace: 'return position === 0 ? sinceMs : Infinity',
     tests,
   },
   {
     name: 'merge: a late finder writes into a case what was settled with it',
     file: 'src/conflicts/case-writer.ts',
-    find: 'if (!isWritten && (finding === undefined || !isSettledBy(decisions, finding))) return false',
+    find: 'if (!isWritten && (finding === undefined || !isResolvedBy(decisions, finding))) return false',
     replace: 'if (!isWritten) return false',
     tests,
   },
@@ -239,8 +239,8 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'merge: a decision leaves no trace in its thread',
     file: 'src/conflicts/decide/space-cases.ts',
-    find: "change.run(thread, caseType, operationCalled(caseType, 'note'), { id })",
-    replace: '',
+    find: "  change.run(thread, caseType, requireOperation(caseType, 'note'), { id })\n  }",
+    replace: '}',
     tests,
   },
   {
@@ -288,15 +288,15 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'merge: writes to an entry that a conflict holds are accepted',
     file: 'src/conflicts/record/held-entries.ts',
-    find: "if (known?.safe !== 'hold' || known.state === 'settled') return none",
-    replace: "if (known?.safe !== 'keep-first' || known.state === 'settled') return none",
+    find: "if (conflict?.safe !== 'hold' || conflict.state === 'settled') return none",
+    replace: "if (conflict?.safe !== 'keep-first' || conflict.state === 'settled') return none",
     tests,
   },
   {
     name: 'merge: an entry stays held after its conflict is settled',
     file: 'src/conflicts/record/held-entries.ts',
-    find: "if (known?.safe !== 'hold' || known.state === 'settled') return none",
-    replace: "if (known?.safe !== 'hold') return none",
+    find: "if (conflict?.safe !== 'hold' || conflict.state === 'settled') return none",
+    replace: "if (conflict?.safe !== 'hold') return none",
     tests,
   },
   {
@@ -435,8 +435,8 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'merge: an unseen edit is lost when it is folded into a snapshot',
     file: 'src/conflicts/find/unseen-changes.ts',
-    find: '[...changes, ...folded]',
-    replace: 'changes',
+    find: 'return [...new Map([...changes, ...compacted].map((dot) => [dotName(dot), dot])).values()]',
+    replace: 'return [...new Map(changes.map((dot) => [dotName(dot), dot])).values()]',
     tests: ['src/node/conflicts/based-on'],
   },
   {

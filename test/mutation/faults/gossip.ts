@@ -14,8 +14,8 @@ export const gossipFaults: readonly Fault[] = [
   {
     name: 'sim gossip: a member that comes back from the dead is not believed',
     file: 'src/gossip/membership.ts',
-    find: 'if (incarnation > known.incarnation) this.#confirmAlive(known, statement, from)',
-    replace: 'if (incarnation > known.incarnation && isActive(known)) this.#confirmAlive(known, statement, from)',
+    find: 'if (incarnation > member.incarnation) this.#confirmAlive(member, update, from)',
+    replace: 'if (incarnation > member.incarnation && isActive(member)) this.#confirmAlive(member, update, from)',
     sim: { seeds: 300 },
   },
   {
@@ -42,8 +42,8 @@ export const gossipFaults: readonly Fault[] = [
   {
     name: 'presence: a withdrawal is forgotten at once, and a node that missed it brings the agent back',
     file: 'src/gossip/presence.ts',
-    find: 'value.length === 0 ? (known as Statement).untilMs : nowMs + ttlMs',
-    replace: 'value.length === 0 ? nowMs : nowMs + ttlMs',
+    find: 'const untilMs = value.length === 0 ? (current as StoredUpdate).untilMs : nowMs + ttlMs',
+    replace: 'const untilMs = value.length === 0 ? nowMs : nowMs + ttlMs',
     tests: presence,
   },
   {

@@ -16,8 +16,8 @@ export const meaningFaults: readonly Fault[] = [
   {
     name: 'meaning: the right to read is enough to raise a conflict',
     file: 'src/service/conflict-service.ts',
-    find: "mustChange(caller, 'write', space, { key })",
-    replace: '',
+    find: "  requireWritePermission(caller, 'write', space, { key })\n    }",
+    replace: '}',
     tests: raise,
   },
   {

@@ -5,15 +5,15 @@ export const nodeFaults: readonly Fault[] = [
   {
     name: 'sim node: own writes leave before the store has them',
     file: 'src/node/machine/machine.ts',
-    find: 'if (own) this.#kept.add(change)',
+    find: 'if (own) this.#unpersisted.add(change)',
     replace: 'if (own) this.#pass(change, nowMs)',
     sim: { seeds: 300 },
   },
   {
     name: 'sim node: deltas that wait for the disk are sent by catch-up before they are stored',
     file: 'src/replica/catch-up.ts',
-    find: '    if (known + 1 >= (space.history.keptFrom.get(log.origin) ?? Infinity)) continue\n',
-    replace: '',
+    find: 'if (peerSeq + 1 >= (space.history.keptFrom.get(log.origin) ?? Infinity)) continue\n    const place = log.placeOf(peerSeq + 1)',
+    replace: 'const place = log.placeOf(peerSeq + 1)',
     sim: { seeds: 300 },
   },
   {
@@ -96,8 +96,8 @@ export const nodeFaults: readonly Fault[] = [
   {
     name: 'http: an answer that was kept anew goes with the place of the old one',
     file: 'src/service/idempotency.ts',
-    find: '    if (before !== undefined) this.#shares.release(before)\n',
-    replace: '',
+    find: 'if (previous !== undefined) this.#shares.release(previous)\n    this.#responses.set(cached.name, this.#shares.hold(holder, cached, Math.ceil(sizeBytes / unitBytes)))',
+    replace: 'this.#responses.set(cached.name, this.#shares.hold(holder, cached, Math.ceil(sizeBytes / unitBytes)))',
     tests: ['src/service/idempotency'],
   },
   {

@@ -14,22 +14,22 @@ export const replicaFaults: readonly Fault[] = [
   {
     name: 'sim replica: a waiting delta is forgotten when another one waits for the same origin',
     file: 'src/replica/waiting.ts',
-    find: 'if (origins === undefined) this.#blocked.set(lacking.origin, new Set([delta.origin]))\n    else origins.add(delta.origin)',
-    replace: 'if (origins?.has(delta.origin) !== true) this.#blocked.set(lacking.origin, new Set([delta.origin]))',
+    find: 'if (origins === undefined) this.#blocked.set(missing.origin, new Set([delta.origin]))\n    else origins.add(delta.origin)',
+    replace: 'if (origins?.has(delta.origin) !== true) this.#blocked.set(missing.origin, new Set([delta.origin]))',
     sim: { seeds: 300 },
   },
   {
     name: 'sim replica: only the next of the same origin leaves the waiting room',
     file: 'src/replica/waiting.ts',
-    find: 'if (origins !== undefined) for (const origin of origins) if (origin !== moved) this.#next(origin, vector, ready)',
-    replace: 'if (origins?.has(moved) === true) this.#next(moved, vector, ready)',
+    find: 'if (origins !== undefined) for (const origin of origins) if (origin !== advanced) this.#next(origin, vector, ready)',
+    replace: 'if (origins?.has(advanced) === true) this.#next(advanced, vector, ready)',
     sim: { seeds: 300 },
   },
   {
     name: 'sim replica: what a snapshot brought stays in the waiting room',
     file: 'src/replica/waiting.ts',
-    find: 'for (const one of held.values()) if (covers(vector, one.delta)) this.#remove(one)\n',
-    replace: '',
+    find: 'for (const buffered of deltas.values()) if (covers(vector, buffered.delta)) this.#remove(buffered)\n      this.#next(origin, vector, ready)',
+    replace: 'this.#next(origin, vector, ready)',
     sim: { seeds: 300 },
   },
   {
@@ -42,8 +42,8 @@ export const replicaFaults: readonly Fault[] = [
   {
     name: 'sim replica: the context of the next delta leaves out what a snapshot brought',
     file: 'src/replica/history.ts',
-    find: '    this.#advance(origin, seq)\n    this.#news.add(origin)',
-    replace: '    this.#advance(origin, seq)',
+    find: '  this.#advancedSinceWrite.add(origin)\n  }',
+    replace: '}',
     sim: { seeds: 300 },
   },
   {
@@ -77,15 +77,15 @@ export const replicaFaults: readonly Fault[] = [
   {
     name: 'sim replica: a merged entry is not written',
     file: 'src/replica/space.ts',
-    find: 'if (hasChanged) this.entries.changed(entry, wasEmpty, this.#home.batch)',
-    replace: 'if (hasChanged && wasEmpty) this.entries.changed(entry, wasEmpty, this.#home.batch)',
+    find: 'if (hasChanged) this.entries.changed(entry, wasEmpty, this.#deps.batch)',
+    replace: 'if (hasChanged && wasEmpty) this.entries.changed(entry, wasEmpty, this.#deps.batch)',
     sim: { seeds: 300 },
   },
   {
     name: 'sim replica: a log that was passed over keeps its rows',
     file: 'src/replica/log.ts',
-    find: '    this.#doomed.push(...this.#segments)\n    this.#segments = []\n',
-    replace: '',
+    find: 'this.#toDelete.push(...this.#segments)\n    this.#segments = []\n    this.#closed = []',
+    replace: 'this.#closed = []',
     sim: { seeds: 300 },
   },
   {
@@ -98,43 +98,43 @@ export const replicaFaults: readonly Fault[] = [
   {
     name: 'sim replica: the context of an origin is not taken over with its head',
     file: 'src/replica/log.ts',
-    find: 'if (goesOn) this.context.raise(context)',
-    replace: 'if (goesOn) this.context.add([], false)',
+    find: 'if (isPrefix) this.context.raise(context)',
+    replace: 'if (isPrefix) this.context.add([], false)',
     sim: { seeds: 300 },
   },
   {
     name: 'sim replica: the rows of an abandoned snapshot stay',
     file: 'src/replica/adoption.ts',
-    find: '      for (let number = 0; number < this.#announced; number++) sink.del(chunkKey(this.#space, number))\n',
-    replace: '',
+    find: 'for (let number = 0; number < this.#reserved; number++) sink.del(chunkKey(this.#space, number))\n      sink.del(snapshotMergeKey(this.#space, part.staging))',
+    replace: 'sink.del(snapshotMergeKey(this.#space, part.staging))',
     sim: { seeds: 300 },
   },
   {
     name: 'sim replica: marks of a fold outlive it',
     file: 'src/replica/adoption.ts',
-    find: 'if (!this.#marks.delete(key)) this.#unmarks.add(key)',
-    replace: 'this.#marks.delete(key)',
+    find: 'if (!this.#markersToWrite.delete(key)) this.#markersToDelete.add(key)',
+    replace: 'this.#markersToWrite.delete(key)',
     sim: { seeds: 300 },
   },
   {
     name: 'sim replica: an entry folded ahead of the walk leaves no mark',
     file: 'src/replica/adoption.ts',
-    find: '    for (const key of this.#marks) sink.put(markKey(number, key), new Uint8Array(0))\n',
-    replace: '',
+    find: 'for (const key of this.#markersToWrite) sink.put(markerKey(number, key), new Uint8Array(0))\n    this.#markersToWrite.clear()',
+    replace: 'this.#markersToWrite.clear()',
     sim: { seeds: 300, from: 600 },
   },
   {
     name: 'sim replica: local keys that a snapshot does not have are not walked',
     file: 'src/replica/adoption.ts',
-    find: 'if (compareUtf8(key, this.#cursor) > 0 && this.#seal.buckets.has(leafOf(key))) this.#local.push(key)',
+    find: 'if (compareUtf8(key, this.#cursor) > 0 && this.#commit.buckets.has(leafOf(key))) this.#local.push(key)',
     replace: 'if (compareUtf8(key, this.#cursor) > 0 && this.#walk !== undefined) this.#local.push(key)',
     sim: { seeds: 300 },
   },
   {
     name: 'sim replica: a sealed snapshot is joined with the vector after it',
     file: 'src/anti-entropy/adopt.ts',
-    find: '    const mine = new Map(space.vector)\n    const isAll',
-    replace: '    const mine = space.vector\n    const isAll',
+    find: 'const mine = new Map(space.vector)',
+    replace: 'const mine = space.vector',
     sim: { seeds: 300 },
   },
   {
@@ -168,8 +168,8 @@ export const replicaFaults: readonly Fault[] = [
   {
     name: 'sim cut: the log is pruned above it',
     file: 'src/replica/prune.ts',
-    find: 'const isStable = cut.isStable(space, log, segment.last)',
-    replace: 'const isStable = cut.isStable(space, log, segment.last) || deltas === 0',
+    find: 'const isStable = frontier.isStable(space, log, segment.last)',
+    replace: 'const isStable = frontier.isStable(space, log, segment.last) || deltas === 0',
     sim: { seeds: 300 },
   },
   {
@@ -182,9 +182,9 @@ export const replicaFaults: readonly Fault[] = [
   {
     name: 'sim replica: what expires goes by the local clock without a delta',
     file: 'src/replica/replica.ts',
-    find: '    const live = due.flatMap((one) => {\n',
+    find: 'const live = due.flatMap((item) => {',
     replace:
-      '    for (const { key, name, dot } of due) {\n      const entry = space.entry(key)\n      const kept = entry.at(name).filter((other) => !sameDot(other, dot))\n      if (kept.length > 0) entry.set(name, kept)\n    }\n    const live = due.flatMap((one) => {\n',
+      'for (const { key, name, dot } of due) {\n      const entry = space.entry(key)\n      const kept = entry.at(name).filter((other) => !sameDot(other, dot))\n      if (kept.length > 0) entry.set(name, kept)\n    }\n    const live = due.flatMap((item) => {',
     sim: { seeds: 300 },
   },
   {
@@ -204,7 +204,7 @@ export const replicaFaults: readonly Fault[] = [
   {
     name: 'contexts: what one had seen and the next had not stays in',
     file: 'src/replica/anchors.ts',
-    find: 'for (const [number] of base) if (!listed.has(number)) changes.push([number, 0])',
+    find: '    for (const [number] of base) if (!seqs.has(number)) changes.push([number, 0])',
     replace: '',
     tests: ['src/replica/anchors.slow.test.ts', 'src/replica/context.test.ts'],
   },
@@ -218,8 +218,8 @@ export const replicaFaults: readonly Fault[] = [
   {
     name: 'contexts: new contexts build on deleted anchors',
     file: 'src/replica/anchors.ts',
-    find: 'if (!this.#byId.has(id)) this.#ofNode.delete(node)',
-    replace: 'if (!this.#byId.has(id)) this.#ofNode.get(node)',
+    find: 'for (const [node, { id }] of this.#newestByNode) if (!this.#byId.has(id)) this.#newestByNode.delete(node)',
+    replace: 'for (const [node, { id }] of this.#newestByNode) if (!this.#byId.has(id)) this.#newestByNode.get(node)',
     tests: ['src/replica/anchors.slow.test.ts', 'src/replica/context.test.ts'],
   },
   {
@@ -246,8 +246,8 @@ export const replicaFaults: readonly Fault[] = [
   {
     name: 'contexts: changes are written into what others share',
     file: 'src/replica/context.ts',
-    find: '      if (own.has(tree)) return tree\n',
-    replace: '      if (own.size >= 0) return tree\n',
+    find: 'if (copied.has(tree)) return tree',
+    replace: 'if (copied.size >= 0) return tree',
     tests: ['src/replica/anchors.slow.test.ts', 'src/replica/context.test.ts'],
   },
   {

@@ -38,8 +38,8 @@ export const workflowFaults: readonly Fault[] = [
   {
     name: 'workflow: a policy settles what is for persons',
     file: 'src/conflicts/decide/policy.ts',
-    find: "if (rules === undefined ? known.decides === 'person' : !rules.includes(known.rule)) return false",
-    replace: 'if (rules?.includes(known.rule) === false) return false',
+    find: "if (rules === undefined ? conflict.decides === 'person' : !rules.includes(conflict.rule)) return false",
+    replace: 'if (rules?.includes(conflict.rule) === false) return false',
     tests: jobs,
   },
   {
@@ -52,14 +52,14 @@ export const workflowFaults: readonly Fault[] = [
   {
     name: 'workflow: every node acts at once',
     file: 'src/conflicts/decide/conflict-jobs.ts',
-    find: 'return from + graceMs * placeOf(this.#config.node, this.#config.holders(space), rendezvous)',
-    replace: 'return from + 0 * placeOf(this.#config.node, this.#config.holders(space), rendezvous)',
+    find: 'return from + graceMs * rendezvousRank(this.#config.node, this.#config.holders(space), rendezvous)',
+    replace: 'return from + 0 * rendezvousRank(this.#config.node, this.#config.holders(space), rendezvous)',
     tests: jobs,
   },
   {
     name: 'workflow: what was taken before a crash is not done',
     file: 'src/conflicts/decide/conflict-jobs.ts',
-    find: 'if (!this.#underway.has(jobKey(job))) this.#begin(job, 0)',
+    find: '      if (!this.#inProgress.has(jobKey(job))) this.#begin(job, 0)',
     replace: '',
     tests: jobs,
   },
@@ -108,8 +108,8 @@ export const workflowFaults: readonly Fault[] = [
   {
     name: 'workflow: the anchor of the audit stays where it was',
     file: 'src/conflicts/record/audit.ts',
-    find: 'anchor: new Reader(follower).string()',
-    replace: 'anchor: this.head.anchor',
+    find: 'this.#head = { first: newFirst, next, anchor: new Reader(nextPage).string(), last }',
+    replace: 'this.#head = { first: newFirst, next, anchor: this.head.anchor, last }',
     tests: audit,
   },
   {

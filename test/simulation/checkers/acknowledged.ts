@@ -3,7 +3,7 @@
  * side of a fork. Then its values were written again.
  */
 import { covers } from '../../../src/crdt/dot.ts'
-import type { Promised } from '../../../packages/testing/sim/ledger.ts'
+import type { TrackedWrite } from '../../../packages/testing/sim/ledger.ts'
 import { chronicleOf } from '../chronicle.ts'
 import type { Checker, Scene } from '../../../packages/testing/sim/checker.ts'
 
@@ -28,7 +28,7 @@ export function acknowledged(scene: Scene): Checker {
 }
 
 /** Has another history of the write's origin won? */
-function isElsewhere(scene: Scene, { space: { name }, dot, chain, at }: Promised): boolean {
+function isElsewhere(scene: Scene, { space: { name }, dot, chain, at }: TrackedWrite): boolean {
   const held = scene.holders(name).flatMap(({ replica }) => replica?.find(name) ?? [])
   const [first] = held
   if (first === undefined) return false

@@ -8,7 +8,7 @@ import { encodeSnapshot } from '../../../src/crdt/snapshot.ts'
 import { Replica } from '../../../src/replica/replica.ts'
 import { entryKeyOf, spaceRange, table, tableRange, tablesToOpen } from '../../../src/replica/row-keys.ts'
 import type { Space } from '../../../src/replica/space.ts'
-import { digest, leafOf, readSum } from '../../../src/replica/tree.ts'
+import { digestSibling, leafOf, readSum } from '../../../src/replica/tree.ts'
 import type { SimDisk } from '../../../packages/testing/sim/disk.ts'
 import type { Host } from '../../../packages/testing/sim/host.ts'
 import { State } from '../state.ts'
@@ -77,7 +77,7 @@ function sumsOff(disk: SimDisk, space: Space, cells: readonly AuditedCell[]): st
     if (sum === undefined) sums.set(leaf, (sum = new Uint32Array(5)))
     for (const sibling of siblings) {
       if (!covers(space.vector, sibling)) found.push(`${key} holds a dot beyond the vector`)
-      digest(key, cellKey(type, path), sibling)
+      digestSibling(key, cellKey(type, path), sibling)
       for (const into of [sum, root]) {
         for (let i = 0; i < 4; i++) into[i] = (into[i] as number) + (lanes[i] as number)
         into[4] = (into[4] as number) + 1

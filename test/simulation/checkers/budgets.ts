@@ -10,11 +10,11 @@ import type { CellWrite } from '../../../src/crdt/delta.ts'
 import { budget } from '../../../src/crdt/types/budget.ts'
 import { claim } from '../../../src/crdt/types/claim.ts'
 import type { Space } from '../../../src/replica/space.ts'
-import type { Host, Life } from '../../../packages/testing/sim/host.ts'
+import type { Host, NodeRun } from '../../../packages/testing/sim/host.ts'
 import type { Checker, Scene } from '../../../packages/testing/sim/checker.ts'
 
 export function budgetsAndFences(scene: Scene): Checker {
-  const fences = new Map<Life, Map<string, number>>()
+  const fences = new Map<NodeRun, Map<string, number>>()
   const look = (host: Host, space: Space, key: string): void => {
     const { overspent, available } = budget.read(space.entry(key).cells(budget.id)).value as BudgetValue
     if (overspent <= 0 && available >= 0) return

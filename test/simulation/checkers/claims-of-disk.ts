@@ -2,17 +2,17 @@
 import type { Dot } from '../../../src/crdt/dot.ts'
 import type { Space } from '../../../src/replica/space.ts'
 import { decodePacket } from '../../../src/wire/codec.ts'
-import type { Host, Life } from '../../../packages/testing/sim/host.ts'
+import type { Host, NodeRun } from '../../../packages/testing/sim/host.ts'
 import type { Checker, Scene } from '../../../packages/testing/sim/checker.ts'
 
 const everySeeds = 4
 
 export function claimsOfDisk(scene: Scene): Checker {
   if (scene.options.seed % everySeeds !== 0) return {}
-  const spaceOf = (life: Life, id: string): Space | undefined =>
+  const spaceOf = (life: NodeRun, id: string): Space | undefined =>
     life.machine.replica.spaces.find((space) => space.id === id)
   return {
-    sent: (host: Host, life: Life, bytes) => {
+    sent: (host: Host, life: NodeRun, bytes) => {
       if (host.disk.damaged) return
       for (const frame of decodePacket(bytes).frames) {
         if (frame.kind !== 'stored' && frame.kind !== 'greeting') continue

@@ -16,9 +16,9 @@ import { isObject } from '../../../src/base/value.ts'
 import { caseIdOf, casePrefix, evidenceAgent } from '../../../src/conflicts/keys.ts'
 import type { Branch, Case } from '../../../src/conflicts/record/case.ts'
 import { Edits, isField } from '../../../src/conflicts/rules/edits.ts'
-import type { ConflictRule, Rival, Touch, Values } from '../../../src/conflicts/rules/rule.ts'
+import type { ConflictRule, ConcurrentWrite, Touch, Values } from '../../../src/conflicts/rules/rule.ts'
 import { record } from '../../../src/crdt/types/record.ts'
-import { functionOf, type CustomFunctions } from '../../../src/conflicts/rules/custom.ts'
+import { customFunctionOf, type CustomFunctions } from '../../../src/conflicts/rules/custom.ts'
 import type { Conflicts } from '../../../src/conflicts/conflicts.ts'
 import type { Space } from '../../../src/replica/space.ts'
 import { entryKeyOf, spaceRange, table } from '../../../src/replica/row-keys.ts'
@@ -196,7 +196,7 @@ function threadsOf(
   const threads = new Set<string>()
   const values: Values = {
     entry: (key) => space.entry(key),
-    custom: (_, meetings) => meetings().map((each) => each && functions?.run(...functionOf(rule), [each])[0]),
+    custom: (_, meetings) => meetings().map((each) => each && functions?.run(...customFunctionOf(rule), [each])[0]),
   }
   for (const a of touchesOf(one, rule)) {
     for (const b of touchesOf(other, rule)) {
@@ -214,7 +214,7 @@ function touchesOf({ edits, touches }: Written, rule: ConflictRule): readonly To
   return known
 }
 
-function rivalOf({ origin, seq, time, agent }: Delta, touch: Touch): Rival {
+function rivalOf({ origin, seq, time, agent }: Delta, touch: Touch): ConcurrentWrite {
   return { origin, seq, time, agent, touch }
 }
 

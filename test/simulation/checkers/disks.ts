@@ -7,14 +7,14 @@
 import { covers, nodeOf, type Dot, type OriginId } from '../../../src/crdt/dot.ts'
 import type { Space } from '../../../src/replica/space.ts'
 import type { SpaceId } from '../../../src/wire/frame.ts'
-import type { Reach } from '../../../packages/testing/sim/disk.ts'
-import type { Host, Life } from '../../../packages/testing/sim/host.ts'
+import type { StoredVectors } from '../../../packages/testing/sim/disk.ts'
+import type { Host, NodeRun } from '../../../packages/testing/sim/host.ts'
 import type { Checker, Scene } from '../../../packages/testing/sim/checker.ts'
 
 export function disks(scene: Scene): Checker {
   const everByNode = new Map<string, Map<string, Map<OriginId, number>>>()
   /** The content that was recorded last, by node. */
-  const latest = new Map<string, Reach>()
+  const latest = new Map<string, StoredVectors>()
 
   const note = ({ node, disk }: Host): void => {
     const before = node === undefined ? undefined : latest.get(node)
@@ -35,7 +35,7 @@ export function disks(scene: Scene): Checker {
   }
 
   /** Observes what a node records about others, and what it prunes. */
-  const listen = (host: Host, life: Life): void => {
+  const listen = (host: Host, life: NodeRun): void => {
     const { replica } = life.machine
     const { cut } = replica
     const heldBy = new Map<string, ReadonlySet<string>>()
@@ -73,7 +73,7 @@ export function disks(scene: Scene): Checker {
     }
   }
   const look = (host: Host, space: Space, dot: Dot, heldBy: ReadonlyMap<string, ReadonlySet<string>>): void => {
-    const { cut } = (host.current as Life).machine.replica
+    const { cut } = (host.current as NodeRun).machine.replica
     for (const node of [host.node as string, ...cut.roster]) {
       // A node that does not hold the space need not have it.
       if (heldBy.get(node)?.has(space.id) === false || had(node, space.id, dot)) continue

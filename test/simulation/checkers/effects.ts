@@ -2,7 +2,7 @@
 import { covers } from '../../../src/crdt/dot.ts'
 import { phaseOf } from '../../../src/tasks/phase.ts'
 import { taskName, type Task } from '../../../src/tasks/task.ts'
-import type { Promised } from '../../../packages/testing/sim/ledger.ts'
+import type { TrackedWrite } from '../../../packages/testing/sim/ledger.ts'
 import { kinds, type Beginning, type Kind, type Thing } from '../provider.ts'
 import { isUndoUnknown, taskOf } from '../entries.ts'
 import type { Scene } from '../../../packages/testing/sim/checker.ts'
@@ -69,7 +69,7 @@ function wrongWith(
 
 /** The attempt was on the disk before it acted. Later the last disk that had it was lost, or somebody deleted the space. */
 function isExcused({ ledger }: Scene, { dot, space }: Beginning): boolean {
-  const isIt = (one: Promised): boolean => one.dot.seq === dot.seq && one.dot.origin === dot.origin
+  const isIt = (one: TrackedWrite): boolean => one.dot.seq === dot.seq && one.dot.origin === dot.origin
   const written = ledger.all.find((one) => isIt(one) && one.space.id === space)
   return written?.acknowledged === true && !ledger.owed.includes(written)
 }

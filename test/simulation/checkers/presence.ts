@@ -1,6 +1,6 @@
 /** In the end all holders of a space see the same agents as present. Presence is never written to disk. */
 import { binaryString } from '../../../src/base/bytes.ts'
-import { shownMark } from '../../../packages/testing/sim/presence.ts'
+import { presenceMarker } from '../../../packages/testing/sim/presence.ts'
 import type { Checker, Scene } from '../../../packages/testing/sim/checker.ts'
 
 export function presence(scene: Scene): Checker {
@@ -12,7 +12,7 @@ export function presence(scene: Scene): Checker {
         for (const row of disk.values) {
           if (known.has(row)) continue
           known.add(row)
-          if (binaryString(row).includes(shownMark))
+          if (binaryString(row).includes(presenceMarker))
             scene.violate('presence', `the presence of an agent is on the disk of ${index}`)
         }
       }

@@ -11,7 +11,7 @@ import { MapRows, commit, faults, openReplica, snapshotOf } from '../replica/row
 import type { Space } from '../../../src/replica/space.ts'
 import type { Frame, NodeId } from '../../../src/wire/frame.ts'
 import { AntiEntropy } from '../../../src/anti-entropy/anti-entropy.ts'
-import type { Bounds, SessionReport, SyncEvent, SyncOutput } from '../../../src/anti-entropy/output.ts'
+import type { SyncLimits, SessionReport, SyncEvent, SyncOutput } from '../../../src/anti-entropy/output.ts'
 
 export const startMs = 1_800_000_000_000
 
@@ -136,7 +136,7 @@ interface Letter {
 export interface FleetPlan {
   readonly members: number
   readonly seed?: number
-  readonly bounds?: Partial<Bounds>
+  readonly bounds?: Partial<SyncLimits>
   readonly config?: Partial<ReplicaConfig>
   /** Rows in a page of a scan. */
   readonly pageRows?: number
@@ -145,7 +145,7 @@ export interface FleetPlan {
 export class Fleet {
   nowMs: number = startMs
   readonly random: Prng
-  readonly bounds: Partial<Bounds>
+  readonly bounds: Partial<SyncLimits>
   readonly members: readonly Member[]
   readonly pageRows: number
   /** Every frame that was delivered. */

@@ -14,16 +14,16 @@ import { jobNames, roundOf, type ProposalInput } from '../../../src/conflicts/re
 import { declareRules, type RuleDeclaration } from '../../../src/conflicts/rule-set.ts'
 import type { CustomFunctions, Meeting } from '../../../src/conflicts/rules/custom.ts'
 import { caseIdOf } from '../../../src/conflicts/keys.ts'
-import { joining, noCells } from '../../../src/replica/adoption.ts'
+import { joinRule, noCells } from '../../../src/replica/adoption.ts'
 import { Conflicts, findingRows, type WorkflowEvent } from '../../../src/conflicts/conflicts.ts'
 import type { ConflictEvent } from '../../../src/conflicts/record/case-events.ts'
 import type { QueueChange } from '../../../src/conflicts/decide/space-cases.ts'
-import type { Abilities, ConflictJob } from '../../../src/conflicts/decide/conflict-jobs.ts'
+import type { ConflictCapabilities, ConflictJob } from '../../../src/conflicts/decide/conflict-jobs.ts'
 import { taskEntry } from '../../../src/conflicts/decide/questions.ts'
 import type { JobOutcome } from '../../../src/conflicts/record/marks.ts'
 import { beginAttempt, endAttempt } from '../../../src/tasks/attempts.ts'
 import { phaseOf } from '../../../src/tasks/phase.ts'
-import { taskIn, type Ending } from '../../../src/tasks/task.ts'
+import { parseTask, type AttemptEnd } from '../../../src/tasks/task.ts'
 import { entryKeyOf, spaceRange, table } from '../../../src/replica/row-keys.ts'
 import type { Replica } from '../../../src/replica/replica.ts'
 import { buildIndexes } from '../../../packages/testing/sim/indexes.ts'
@@ -84,7 +84,7 @@ export class Site {
   readonly jobs: ConflictJob[] = []
   /** It is gone: nobody counts on it. */
   isDown: boolean = false
-  #abilities: Abilities | undefined
+  #abilities: ConflictCapabilities | undefined
   #surveys = false
   readonly #history: History
 
@@ -160,7 +160,7 @@ export class Site {
     for (const entryKey of this.keys()) {
       const [, what, name = ''] = /^task\/skein:(action|resolver):([^/]+)/.exec(entryKey) ?? []
       const isFirst = this.#history.sites.find((site) => site.#can(what, name)) === this
-      const task = isFirst && taskIn(record.read(this.space.entry(entryKey).cells(record.id)))
+      const task = isFirst && parseTask(record.read(this.space.entry(entryKey).cells(record.id)))
       const phase = task && phaseOf(task)
       if (!task || !phase || phase.kind !== 'open' || (phase.last?.end?.at ?? 0) + phase.waitMs > nowMs) continue
       const { conflict, key } = task.inputs[0] as { readonly conflict: string; readonly key: string }
@@ -176,7 +176,7 @@ export class Site {
         this.conflicts.cases(this.space).outcome(conflict, marking, { nowMs, ...by })
       }
       const error = { at: nowMs, error: typeof result === 'string' ? result : '' }
-      const end: Ending =
+      const end: AttemptEnd =
         isGood || (came.kind === 'failed' && errand.kind === 'ask')
           ? { kind: 'done', at: nowMs, result }
           : { kind: errand.kind === 'run' ? 'unclear' : 'failed', ...error }
@@ -282,7 +282,7 @@ export class Site {
     const keys = new Set([...staged.keys(), ...cellsOf(this.rows, this.space).map(([key]) => key)])
     this.replica.merge(this.space, this.#history.nowMs, heads, () => {
       for (const key of keys) {
-        this.space.mergeEntry(this.space.entry(key), staged.get(key) ?? noCells, joining(mine, vector))
+        this.space.mergeEntry(this.space.entry(key), staged.get(key) ?? noCells, joinRule(mine, vector))
       }
       this.space.history.raise(positionsOf(this.space, [heads]))
     })
@@ -346,9 +346,9 @@ export class History {
   readonly written: Written[] = []
   readonly sites: readonly Site[]
   /** Of sites that are opened from now on. */
-  abilities: Abilities | undefined
+  abilities: ConflictCapabilities | undefined
 
-  constructor(sites: number, abilities?: Abilities) {
+  constructor(sites: number, abilities?: ConflictCapabilities) {
     this.abilities = abilities
     const made: Site[] = []
     this.sites = made

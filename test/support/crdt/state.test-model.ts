@@ -5,7 +5,7 @@ import { mergeCell, noSiblings, type Path, type Siblings, type TypeId } from '..
 import { ChangeSet, cellKey, type Entry } from '../../../src/crdt/change.ts'
 import { timeToMs } from '../../../src/crdt/clock.ts'
 import { decodeDelta, encodeDelta, type Delta } from '../../../src/crdt/delta.ts'
-import { raise, type Dot, type OriginId } from '../../../src/crdt/dot.ts'
+import { joinVector, type Dot, type OriginId } from '../../../src/crdt/dot.ts'
 import { State as ReadState, setCell } from '../../simulation/state.ts'
 import type { Cells, CrdtType } from '../../../src/crdt/type.ts'
 
@@ -168,9 +168,9 @@ export class State extends ReadState {
     for (const [origin, context] of other.contexts) {
       const known = this.contexts.get(origin)
       if (known === undefined) this.contexts.set(origin, new Map(context))
-      else raise(known, context)
+      else joinVector(known, context)
     }
-    raise(this.vector, other.vector)
+    joinVector(this.vector, other.vector)
   }
 
   clone(): State {

@@ -13,7 +13,7 @@ import {
 } from '../../../src/gossip/broadcast.ts'
 import { Membership, type MembershipFrame, type MembershipInput } from '../../../src/gossip/membership.ts'
 import type { MembershipTiming } from '../../../src/gossip/timing.ts'
-import { Roster, type RosterMember } from '../../../src/gossip/roster.ts'
+import { NeighbourRings, type RingMember } from '../../../src/gossip/roster.ts'
 
 export function nodeId(index: number): NodeId {
   const word = (seed: number): string => (Math.imul(index + seed, 0x9e3779b1) >>> 0).toString(16).padStart(8, '0')
@@ -210,7 +210,7 @@ export interface Spread {
 export class Overlays extends Timeline {
   readonly all: Overlay[] = []
   readonly byNode: Map<NodeId, Overlay> = new Map()
-  readonly roster: Roster = new Roster()
+  readonly roster: NeighbourRings = new NeighbourRings()
   readonly random: Prng
   weather: Weather
   down: Set<string> = new Set()
@@ -227,7 +227,7 @@ export class Overlays extends Timeline {
     this.random = prng(seed)
     this.weather = weather
     this.#loss = weather.loss
-    const members: RosterMember[] = Array.from({ length: count }, (_, at) => ({
+    const members: RingMember[] = Array.from({ length: count }, (_, at) => ({
       node: nodeId(at + seed * 100_003),
       zone: '',
       spaces: new Set([space]),

@@ -7,7 +7,7 @@ import { tcp } from '@libp2p/tcp'
 import { multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p } from 'libp2p'
 import { multiaddressText, parseMultiaddress } from '../../../src/transport/multiaddress.ts'
-import { messageHead, marks } from '../../../packages/libp2p/stream-messages.ts'
+import { encodeMessageHeader, streamMarkers } from '../../../packages/libp2p/stream-messages.ts'
 import type { Identity } from '../../../src/transport/transport.ts'
 import { openFreezableProxy } from '../transport/ws.test-kit.ts'
 
@@ -65,11 +65,11 @@ export function peerIdOf({ publicKey }: Identity): string {
   return publicKeyFromRaw(publicKey).toString()
 }
 
-const head = (length: number): Buffer => Buffer.from(messageHead(length))
+const head = (length: number): Buffer => Buffer.from(encodeMessageHeader(length))
 
 export const garbage: readonly (readonly [title: string, bytes: Uint8Array])[] = [
   ['noise', Uint8Array.from({ length: 64 }, (_, at) => (at * 73 + 0x55) & 255)],
   ['a message over the limit', head(2 ** 21)],
   ['a length far over the limit', head(0xffff_ff00)],
-  ['pings, then noise', Buffer.concat([head(marks.ping), head(marks.pong), head(2 ** 31)])],
+  ['pings, then noise', Buffer.concat([head(streamMarkers.ping), head(streamMarkers.pong), head(2 ** 31)])],
 ]

@@ -5,13 +5,13 @@ import { Reader } from '../../../src/base/msgpack.ts'
 import type { Row, RowRange, RowReader, RowScanner, RowSink } from '../../../src/base/rows.ts'
 import { cellKey } from '../../../src/crdt/change.ts'
 import { noSiblings, type Path, type Siblings, type TypeId } from '../../../src/crdt/merge-cell.ts'
-import { decodeDelta, follows, startChain } from '../../../src/crdt/delta.ts'
+import { decodeDelta, extendsChain, startChain } from '../../../src/crdt/delta.ts'
 import { covers } from '../../../src/crdt/dot.ts'
 import { encodeSnapshot } from '../../../src/crdt/snapshot.ts'
 import { Replica, type ReplicaConfig } from '../../../src/replica/replica.ts'
 import { entryKeyOf, spaceRange, table, tableRange, tablesToOpen } from '../../../src/replica/row-keys.ts'
 import type { Space } from '../../../src/replica/space.ts'
-import { digest, leafOf, readSum } from '../../../src/replica/tree.ts'
+import { digestSibling, leafOf, readSum } from '../../../src/replica/tree.ts'
 
 export class MapRows implements RowReader, RowSink, RowScanner {
   readonly rows: Map<string, Uint8Array> = new Map()
@@ -105,7 +105,7 @@ export function faults(rows: MapRows, space: Space): string[] {
     if (sum === undefined) sums.set(leaf, (sum = new Uint32Array(5)))
     for (const sibling of siblings) {
       if (!covers(space.vector, sibling)) found.push(`${key} holds a dot beyond the vector`)
-      digest(key, cellKey(type, path), sibling)
+      digestSibling(key, cellKey(type, path), sibling)
       for (const into of [sum, root]) {
         for (let i = 0; i < 4; i++) into[i] = (into[i] as number) + (lanes[i] as number)
         into[4] = (into[4] as number) + 1
@@ -134,7 +134,7 @@ export function faults(rows: MapRows, space: Space): string[] {
       }
       if (!isKnown) continue
       if (entry.isPurged) {
-        if (!follows(decodeDelta(log.origin, seq, entry.body), chain))
+        if (!extendsChain(decodeDelta(log.origin, seq, entry.body), chain))
           found.push(`what is left of ${log.origin}-${seq} has another link`)
         isKnown = false
       }

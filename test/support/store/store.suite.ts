@@ -7,7 +7,7 @@ import { afterEach, describe, expect, test } from 'vitest'
 import { compareBytes } from '../../../src/base/bytes.ts'
 import { SkeinError, type ErrorCode } from '../../../src/base/errors.ts'
 import { prng } from '../../../src/base/prng.ts'
-import { reaches, reservedByte, type Row, type RowRange, type Store } from '../../../src/store/store.ts'
+import { satisfiesDurability, reservedByte, type Row, type RowRange, type Store } from '../../../src/store/store.ts'
 
 export interface StoreUnderTest {
   readonly store: Store
@@ -264,7 +264,7 @@ export function storeSuite(name: string, open: () => Promise<StoreUnderTest>): v
       const store = await freshStore()
       for (const durability of ['memory', 'os', 'disk'] as const) {
         const write = (): Promise<void> => commit(store, [[bytes(1), bytes(1)]], durability)
-        if (reaches(store.supports.durability, durability)) await write()
+        if (satisfiesDurability(store.supports.durability, durability)) await write()
         else {
           expect(await codeOf(write)).toBe('invalid_argument')
           expect(store.supports.reason).toBeTruthy()

@@ -7,7 +7,7 @@ import { request, type IncomingMessage } from 'node:http'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { sleep } from '../../../src/base/waiting/timers.ts'
-import { outputOf } from '../../../packages/world/systems/command.ts'
+import { commandOutput } from '../../../packages/world/systems/command.ts'
 
 export interface Real extends AsyncDisposable {
   /** Calls its command line, or is the socket of a Docker engine. */
@@ -49,7 +49,7 @@ export async function userSystemd(folder: string, units: Readonly<Record<string,
   const call = ['env', `HOME=${folder}`, `XDG_RUNTIME_DIR=${folder}`, 'systemctl', '--user']
   const hidden = `mount -t tmpfs tmpfs /run/systemd && mkdir /run/systemd/system && exec ${systemd} --user --unit=nothing.target`
   const program = begin(folder, ['unshare', '--mount', 'sh', '-c', `mkdir -p /run/systemd && ${hidden}`])
-  if (!(await answers(program, () => outputOf([...call, 'show'], AbortSignal.timeout(startMs))))) {
+  if (!(await answers(program, () => commandOutput([...call, 'show'], AbortSignal.timeout(startMs))))) {
     return whyEnded(program, folder)
   }
   return running(program, call)
@@ -60,11 +60,11 @@ export async function pm2(folder: string): Promise<Real | string> {
   const { signal } = new AbortController()
   const call = ['env', `PM2_HOME=${folder}`, 'pm2']
   try {
-    await outputOf([...call, 'ping'], signal)
+    await commandOutput([...call, 'ping'], signal)
   } catch {
     return 'pm2 is not installed'
   }
-  return { call, [Symbol.asyncDispose]: async () => void (await outputOf([...call, 'kill'], signal)) }
+  return { call, [Symbol.asyncDispose]: async () => void (await commandOutput([...call, 'kill'], signal)) }
 }
 
 async function whyNot(program: string): Promise<string | undefined> {

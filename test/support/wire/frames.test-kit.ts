@@ -2,7 +2,7 @@
 import { toHex } from '../../../src/base/bytes.ts'
 import { encodeValue } from '../../../src/base/msgpack.ts'
 import type { Dot, OriginId } from '../../../src/crdt/dot.ts'
-import type { Fork, Frame, Head, HeldSpace, MemberStatement, NodeId, Run, SpaceId } from '../../../src/wire/frame.ts'
+import type { Fork, Frame, Head, ReplicatedSpace, MemberUpdate, NodeId, Run, SpaceId } from '../../../src/wire/frame.ts'
 import { spaceIdOf } from '../../../src/wire/names.ts'
 import { fc } from '../fast-check.ts'
 
@@ -35,7 +35,7 @@ const run: fc.Arbitrary<Run> = fc.record({
   bodies: fc.array(anyBytes(40), { minLength: 1, maxLength: 3 }),
 })
 
-const statement: fc.Arbitrary<MemberStatement> = fc
+const statement: fc.Arbitrary<MemberUpdate> = fc
   .record({
     node,
     address: text(40),
@@ -48,7 +48,7 @@ const statement: fc.Arbitrary<MemberStatement> = fc
   .map(({ other, ...said }) => ({ ...said, by: other ?? said.node }))
 const statements = fc.array(statement, { maxLength: 4 })
 
-const held: fc.Arbitrary<HeldSpace> = fc
+const held: fc.Arbitrary<ReplicatedSpace> = fc
   .record({ name: text(20), generation: count })
   .map(({ name, generation }) => ({ id: spaceIdOf(name, generation), name, generation }))
 

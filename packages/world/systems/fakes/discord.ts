@@ -1,14 +1,14 @@
-/** The part of Discord's API that tells an application where its interactions go. */
+/** Fakes the part of Discord's API that sets an application's interactions endpoint. */
 import { Fake, type FakeApi } from './server.ts'
 
 interface FakeDiscordState {
-  /** Their addresses, by the tokens of their bots. */
+  /** The applications with their endpoints, by bot token. */
   readonly applications: Record<string, { readonly id: string; interactions_endpoint_url: string | null }>
-  /** Discord sends a ping to each new address. These do not answer it. */
+  /** URLs that do not respond to the ping that Discord sends to each new endpoint. */
   readonly silentWebhooks: string[]
 }
 
-/** A stand-in for Discord. `bots` are the tokens of the bots that there are. */
+/** Starts a fake Discord. `bots` are the tokens of the bots that exist. */
 export async function fakeDiscord(...bots: readonly string[]): Promise<Fake<FakeDiscordState>> {
   const discord = await new Fake(api).listen()
   for (const [at, token] of bots.entries()) {
@@ -27,8 +27,11 @@ const api: FakeApi<FakeDiscordState> = {
     if (method === 'PATCH') {
       const { interactions_endpoint_url: webhook = null } = JSON.parse(body) as Partial<typeof application>
       if (webhook !== null && (!webhook.startsWith('https://') || silentWebhooks.includes(webhook))) {
-        const why = { code: 'APPLICATION_INTERACTIONS_ENDPOINT_URL_INVALID', message: 'The URL could not be verified.' }
-        const errors = { interactions_endpoint_url: { _errors: [why] } }
+        const error = {
+          code: 'APPLICATION_INTERACTIONS_ENDPOINT_URL_INVALID',
+          message: 'The URL could not be verified.',
+        }
+        const errors = { interactions_endpoint_url: { _errors: [error] } }
         return { status: 400, body: { code: 50_035, message: 'Invalid Form Body', errors } }
       }
       application.interactions_endpoint_url = webhook

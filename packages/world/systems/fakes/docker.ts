@@ -1,4 +1,7 @@
-/** The part of the Docker Engine API that starts and stops containers, as its description of version 1.44 has it. */
+/**
+ * Fakes the part of the Docker Engine API that starts and stops containers, following the specification of version
+ * 1.44.
+ */
 import { Fake, type FakeAnswer, type FakeApi, type FakeRequest } from './server.ts'
 
 export interface FakeContainer {
@@ -6,14 +9,14 @@ export interface FakeContainer {
   /** Begins with a slash. */
   Name: string
   readonly Created: string
-  /** Since somebody started it. */
+  /** Restarts since the last explicit start. */
   RestartCount: number
   readonly Config: { readonly Image: string; readonly Labels: Readonly<Record<string, string>> }
   readonly HostConfig: { readonly AutoRemove?: boolean; readonly Mounts?: readonly FakeMount[] }
   readonly State: {
     Running: boolean
     Paused: boolean
-    /** It has ended, and Docker will start it again. It counts as running. */
+    /** The container has exited, and Docker will restart it. It counts as running. */
     Restarting: boolean
     StartedAt: string
     Health?: { Status: 'starting' | 'healthy' | 'unhealthy' }
@@ -34,15 +37,15 @@ interface FakeVolume {
 export interface FakeDockerState {
   readonly containers: FakeContainer[]
   readonly volumes: FakeVolume[]
-  /** The host has all images but these. */
+  /** The host has all images except these. */
   readonly missingImages: string[]
-  /** Their registry has these, so the host can pull them. */
+  /** The images that the host can pull from a registry. */
   readonly remoteImages: string[]
-  /** The highest version of the API that it has. */
+  /** The highest API version that the host supports. */
   apiVersion: string
 }
 
-/** A stand-in for a Docker host, on loopback or on a socket file. Nothing runs in its containers. */
+/** Starts a fake Docker host, on loopback or on a Unix socket. Nothing runs in its containers. */
 export function fakeDocker(socket?: string): Promise<Fake<FakeDockerState>> {
   return new Fake(api).listen(socket)
 }
@@ -56,7 +59,7 @@ const api: FakeApi<FakeDockerState> = {
     const [, minor = '', kind, name = '', verb] = /^\/v1\.(\d+)\/(\w+)\/([\w.-]+)(?:\/(\w+))?$/.exec(path) ?? []
     if (Number(minor) > Number(apiVersion.slice(2))) {
       const message = `client version 1.${minor} is too new. Maximum supported API version is ${apiVersion}`
-      return { ...refusal(400, message), headers: { 'api-version': apiVersion } }
+      return { ...errorResponse(400, message), headers: { 'api-version': apiVersion } }
     }
     const call = `${method} ${verb ?? ''}`
     if (kind === 'images') return pull(state, request)
@@ -69,57 +72,63 @@ const api: FakeApi<FakeDockerState> = {
     }
     if (method === 'GET' && name === 'json') return { body: list(state, request) }
     if (method === 'POST' && name === 'create') return create(state, request)
-    const one = state.containers.find(({ Id, Name }) => Id === name || Name === `/${name}`)
-    if (one === undefined) return refusal(404, `No such container: ${name}`)
-    const { State } = one
+    const container = state.containers.find(({ Id, Name }) => Id === name || Name === `/${name}`)
+    if (container === undefined) return errorResponse(404, `No such container: ${name}`)
+    const { State } = container
     switch (call) {
       case 'GET json':
-        return { body: one }
+        return { body: container }
       case 'POST start':
       case 'POST stop': {
-        const isWanted = verb === 'start'
-        if (State.Running === isWanted) return { status: 304 }
-        if (isWanted) begin(one)
+        const shouldRun = verb === 'start'
+        if (State.Running === shouldRun) return { status: 304 }
+        if (shouldRun) start(container)
         else Object.assign(State, { Running: false, Restarting: false, Paused: false })
         return { status: 204 }
       }
       case 'POST restart':
-        begin(one)
+        start(container)
         return { status: 204 }
       case 'POST wait':
-        remove(state, one)
+        remove(state, container)
         return { body: { StatusCode: 0 } }
       case 'POST update':
         return { body: { Warnings: [] } }
       case 'POST rename':
-        one.Name = `/${request.params['name'] ?? ''}`
+        container.Name = `/${request.params['name'] ?? ''}`
         return { status: 204 }
       case 'DELETE ':
-        if (State.Running) return refusal(409, `cannot remove container "${one.Name}": container is running`)
-        if (one.HostConfig.AutoRemove === true && one.State.StartedAt !== never)
-          return refusal(409, `removal of container ${name} is already in progress`)
-        remove(state, one)
+        if (State.Running)
+          return errorResponse(409, `cannot remove container "${container.Name}": container is running`)
+        if (container.HostConfig.AutoRemove === true && container.State.StartedAt !== neverStarted)
+          return errorResponse(409, `removal of container ${name} is already in progress`)
+        remove(state, container)
         return { status: 204 }
       default:
-        return refusal(404, 'page not found')
+        return errorResponse(404, 'page not found')
     }
   },
 }
 
-/** When a container started that never did. */
-const never = '0001-01-01T00:00:00Z'
+/** The start time of a container that has never started. */
+const neverStarted = '0001-01-01T00:00:00Z'
 
-function begin(one: FakeContainer): void {
-  one.RestartCount = 0
-  Object.assign(one.State, { Running: true, Restarting: false, Paused: false, StartedAt: new Date().toISOString() })
+function start(container: FakeContainer): void {
+  container.RestartCount = 0
+  Object.assign(container.State, {
+    Running: true,
+    Restarting: false,
+    Paused: false,
+    StartedAt: new Date().toISOString(),
+  })
 }
 
-function remove({ containers }: FakeDockerState, one: FakeContainer): void {
-  containers.splice(containers.indexOf(one), 1)
+function remove({ containers }: FakeDockerState, container: FakeContainer): void {
+  containers.splice(containers.indexOf(container), 1)
 }
 
 function stateOf({ Running, Paused, Restarting, StartedAt, Health }: FakeContainer['State']): object {
-  if (!Running) return { State: StartedAt === never ? 'created' : 'exited', Status: 'Exited (0) 5 seconds ago' }
+  if (!Running) return { State: StartedAt === neverStarted ? 'created' : 'exited', Status: 'Exited (0) 5 seconds ago' }
   if (Restarting) return { State: 'restarting', Status: 'Restarting (1) 5 seconds ago' }
   const seconds = Math.floor((Date.now() - Date.parse(StartedAt)) / 1_000)
   const time =
@@ -128,7 +137,7 @@ function stateOf({ Running, Paused, Restarting, StartedAt, Health }: FakeContain
   return { State: Paused ? 'paused' : 'running', Status: `Up ${time}${note === undefined ? '' : ` (${note})`}` }
 }
 
-/** Answers 200 before it knows whether the registry has the image. */
+/** Responds with 200 even if the registry lacks the image, as Docker does before it knows. */
 function pull({ missingImages, remoteImages }: FakeDockerState, { params }: FakeRequest): FakeAnswer {
   const { fromImage = '', tag = '' } = params
   const image = `${fromImage}:${tag}`
@@ -137,13 +146,15 @@ function pull({ missingImages, remoteImages }: FakeDockerState, { params }: Fake
   return { body: { status: 'Downloading', id: '1', progressDetail: { current: 40e6, total: 120e6 } } }
 }
 
-/** Whether the filter of a request wants them. */
+/** Reports whether the labels match the request's filter. */
 function hasLabels(labels: Readonly<Record<string, string>>, { params }: FakeRequest): boolean {
   const { label = [] } = JSON.parse(params['filters'] ?? '{}') as { readonly label?: readonly string[] }
-  return label.every((one) => Object.entries(labels).some(([key, value]) => [key, `${key}=${value}`].includes(one)))
+  return label.every((filter) =>
+    Object.entries(labels).some(([key, value]) => [key, `${key}=${value}`].includes(filter)),
+  )
 }
 
-/** Without `all`, only those that run. */
+/** Lists containers: only running ones, unless `all` is set. */
 function list({ containers }: FakeDockerState, request: FakeRequest): readonly object[] {
   return containers
     .filter(
@@ -163,14 +174,14 @@ function create({ containers, volumes, missingImages }: FakeDockerState, { param
     ...more
   } = JSON.parse(body) as Partial<FakeContainer['Config']> & Partial<Pick<FakeContainer, 'HostConfig'>>
   const { name = '' } = params
-  if (!/^[a-zA-Z0-9][a-zA-Z0-9_.-]+$/.test(name)) return refusal(400, `Invalid container name (${name})`)
-  if (Image === undefined || missingImages.includes(Image)) return refusal(404, `No such image: ${Image ?? ''}`)
+  if (!/^[a-zA-Z0-9][a-zA-Z0-9_.-]+$/.test(name)) return errorResponse(400, `Invalid container name (${name})`)
+  if (Image === undefined || missingImages.includes(Image)) return errorResponse(404, `No such image: ${Image ?? ''}`)
   const before = containers.find(({ Name }) => Name === `/${name}`)
   if (before !== undefined) {
-    return refusal(409, `Conflict. The container name "/${name}" is already in use by container "${before.Id}".`)
+    return errorResponse(409, `Conflict. The container name "/${name}" is already in use by container "${before.Id}".`)
   }
   const Id = crypto.randomUUID().replaceAll('-', '')
-  const State = { Running: false, Paused: false, Restarting: false, StartedAt: never }
+  const State = { Running: false, Paused: false, Restarting: false, StartedAt: neverStarted }
   const Created = new Date().toISOString()
   const Config = { ...more, Image, Labels }
   for (const { Source, VolumeOptions } of HostConfig.Mounts ?? []) {
@@ -181,6 +192,6 @@ function create({ containers, volumes, missingImages }: FakeDockerState, { param
   return { status: 201, body: { Id, Warnings: [] } }
 }
 
-function refusal(status: number, message: string): FakeAnswer {
+function errorResponse(status: number, message: string): FakeAnswer {
   return { status, body: { message } }
 }

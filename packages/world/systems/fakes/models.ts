@@ -1,14 +1,17 @@
-/** The models of an endpoint like that of OpenAI. */
+/** Fakes the model endpoints of an OpenAI-compatible API. */
 import { Fake, type FakeAnswer, type FakeApi } from './server.ts'
 
 export interface FakeModelsState {
-  /** Keys that were revoked. All others are known. */
+  /** Keys that were revoked. All others are valid. */
   readonly refused: string[]
-  /** Keys that have asked a model too often, with the seconds for which they must wait. They still get the list of models. `sk-1 model-2` is limited for one model. */
+  /**
+   * Rate-limited keys, with the seconds that they must wait. They can still list models. An entry such as `sk-1
+   * model-2` limits a key for one model only.
+   */
   readonly limited: Record<string, number>
 }
 
-/** A stand-in for a model provider. */
+/** Starts a fake model provider. */
 export function fakeModels(): Promise<Fake<FakeModelsState>> {
   return new Fake(api).listen()
 }
@@ -18,21 +21,24 @@ const api: FakeApi<FakeModelsState> = {
   errorBody: (_status, message) => ({ error: { message, type: 'api_error', param: null, code: null } }),
   answer({ refused, limited }, { method, path, headers, body }) {
     const [, key = ''] = /^Bearer (.+)$/.exec(headers['authorization'] ?? '') ?? []
-    if (key === '' || refused.includes(key)) return refusal(401, 'invalid_api_key', 'Incorrect API key provided')
+    if (key === '' || refused.includes(key)) return errorResponse(401, 'invalid_api_key', 'Incorrect API key provided')
     const call = `${method} ${path}`
     if (call === 'GET /v1/models') return { body: { object: 'list', data: models } }
-    if (call !== 'POST /v1/chat/completions') return refusal(404, 'unknown_url', `Invalid URL (${call})`)
+    if (call !== 'POST /v1/chat/completions') return errorResponse(404, 'unknown_url', `Invalid URL (${call})`)
     const { model, messages } = JSON.parse(body) as { readonly model?: string; readonly messages?: readonly object[] }
-    if (messages === undefined) return refusal(400, null, "Missing required parameter: 'messages'.")
+    if (messages === undefined) return errorResponse(400, null, "Missing required parameter: 'messages'.")
     if (!models.some(({ id }) => id === model))
-      return refusal(
+      return errorResponse(
         404,
         'model_not_found',
         `The model \`${model ?? ''}\` does not exist or you do not have access to it.`,
       )
     const waitS = limited[key] ?? limited[`${key} ${model}`]
     if (waitS !== undefined) {
-      return { ...refusal(429, 'rate_limit_exceeded', 'Rate limit reached'), headers: { 'retry-after': `${waitS}` } }
+      return {
+        ...errorResponse(429, 'rate_limit_exceeded', 'Rate limit reached'),
+        headers: { 'retry-after': `${waitS}` },
+      }
     }
     const message = { role: 'assistant', content: 'Hi' }
     return {
@@ -50,6 +56,6 @@ const api: FakeApi<FakeModelsState> = {
 
 const models = ['model-1', 'model-2'].map((id) => ({ id, object: 'model', created: 1_700_000_000, owned_by: 'us' }))
 
-function refusal(status: number, code: string | null, message: string): FakeAnswer {
+function errorResponse(status: number, code: string | null, message: string): FakeAnswer {
   return { status, body: { error: { message, type: 'invalid_request_error', param: null, code } } }
 }

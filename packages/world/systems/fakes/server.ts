@@ -1,35 +1,38 @@
-/** Stand-ins for providers: HTTP servers on loopback that keep state, speak the provider's format, and fail when they are told to. */
+/** Fake providers: stateful HTTP servers on loopback that speak the provider's protocol and fail on demand. */
 import { once } from 'node:events'
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { text } from 'node:stream/consumers'
 
 export type Fault =
-  /** It does what is asked, and closes the connection without an answer. */
+  /** Executes the request, then closes the connection without responding. */
   | 'silent'
-  /** It answers as if it had done it, and reads show it only after `lateMs`. */
+  /** Reports success, but reads show the change only after `lateMs`. */
   | 'late'
-  /** It answers as if it had done it, and does nothing. */
+  /** Reports success, but does nothing. */
   | 'lying'
-  /** It answers as if there were nothing. */
+  /** Responds as if no resources existed. */
   | 'empty'
-  /** The answer breaks off in the middle. */
+  /** The response is cut off halfway. */
   | 'partial'
   /** 429: too many requests. */
   | 'busy'
   /** 500. Nothing was done. */
   | 'broken'
-  /** 401, as after somebody has revoked the key. */
+  /** 401, as if the key had been revoked. */
   | 'refused'
-  /** It never answers. Nothing was done. */
+  /** Never responds. Nothing was done. */
   | 'hanging'
 
 export interface FaultOptions {
   /** How many requests fail: 1 by default. */
   readonly times?: number
-  /** So many requests still succeed before: 0 by default. */
+  /** How many requests succeed before the fault begins: 0 by default. */
   readonly after?: number
-  /** Which requests fail. By default those that the fault is about: writes for `silent`, `late` and `lying`, reads for `empty` and `partial`, else all. */
+  /**
+   * Which requests fail. By default: writes for `silent`, `late` and `lying`, reads for `empty` and `partial`, and all
+   * requests otherwise.
+   */
   readonly on?: 'reads' | 'writes' | 'all'
   /** 200 by default. */
   readonly lateMs?: number
@@ -38,7 +41,7 @@ export interface FaultOptions {
 export interface FakeRequest {
   readonly method: string
   readonly path: string
-  /** From the query and a form in the body. */
+  /** The parameters from the query string and from a form body. */
   readonly params: Readonly<Record<string, string>>
   readonly body: string
   readonly headers: Readonly<Record<string, string | undefined>>
@@ -47,23 +50,23 @@ export interface FakeRequest {
 export interface FakeAnswer {
   readonly status?: number
   readonly headers?: Readonly<Record<string, string>>
-  /** Without it, the answer is empty. */
+  /** If absent, the response is empty. */
   readonly body?: unknown
 }
 
-/** A provider as data. `answer` changes the state. */
+/** The behaviour of a fake provider. `answer` handles a request and may mutate the state. */
 export interface FakeApi<State> {
   readonly start: () => State
   readonly answer: (state: State, request: FakeRequest) => FakeAnswer
-  /** The body of an error, as this provider writes it. */
+  /** Returns an error body in this provider's format. */
   readonly errorBody: (status: number, message: string) => unknown
-  /** Called with the answer 500, which some providers repeat. */
+  /** Called with an injected 500 response, which some providers replay on a retry. */
   readonly broke?: (state: State, request: FakeRequest, answer: FakeAnswer) => void
-  /** Only GET by default. */
+  /** Reports whether a request is a read. By default, only GET is. */
   readonly isRead?: (request: FakeRequest) => boolean
 }
 
-const usualRequests: Readonly<Record<Fault, Required<FaultOptions>['on']>> = {
+const defaultAffectedRequests: Readonly<Record<Fault, Required<FaultOptions>['on']>> = {
   silent: 'writes',
   late: 'writes',
   lying: 'writes',
@@ -74,7 +77,7 @@ const usualRequests: Readonly<Record<Fault, Required<FaultOptions>['on']>> = {
   refused: 'all',
   hanging: 'all',
 }
-const usualLateMs = 200
+const defaultLateMs = 200
 
 const errors: Readonly<Partial<Record<Fault, readonly [status: number, message: string]>>> = {
   busy: [429, 'Too many requests'],
@@ -90,7 +93,7 @@ export class Fake<State> implements AsyncDisposable {
   readonly #api: FakeApi<State>
   readonly #server: Server
   readonly #faults: { fault: Fault; on: string; after: number; left: number; lateMs: number }[] = []
-  /** Reads get this state until that time. */
+  /** A stale state that reads see until `endMs`. */
   #stale: { readonly state: State; readonly endMs: number } | undefined
 
   constructor(api: FakeApi<State>) {
@@ -99,10 +102,10 @@ export class Fake<State> implements AsyncDisposable {
     this.#server = createServer((request, response) => void this.#handle(request, response))
   }
 
-  /** On a port of loopback, which is a free one by default, or on a socket file. */
-  async listen(place: string | number = 0): Promise<this> {
-    if (typeof place === 'number') this.#server.listen(place, '127.0.0.1')
-    else this.#server.listen(place)
+  /** Listens on a loopback port, a free one by default, or on a Unix socket. */
+  async listen(portOrPath: string | number = 0): Promise<this> {
+    if (typeof portOrPath === 'number') this.#server.listen(portOrPath, '127.0.0.1')
+    else this.#server.listen(portOrPath)
     await once(this.#server, 'listening')
     return this
   }
@@ -111,15 +114,15 @@ export class Fake<State> implements AsyncDisposable {
     return `http://127.0.0.1:${(this.#server.address() as AddressInfo).port}`
   }
 
-  /** The next requests fail like this. Several faults take their turns in the order in which they were given. */
+  /** Injects a fault into the next requests. Multiple faults apply in the order in which they were added. */
   fail(
     fault: Fault,
-    { times = 1, after = 0, on = usualRequests[fault], lateMs = usualLateMs }: FaultOptions = {},
+    { times = 1, after = 0, on = defaultAffectedRequests[fault], lateMs = defaultLateMs }: FaultOptions = {},
   ): void {
     this.#faults.push({ fault, on, after, left: times, lateMs })
   }
 
-  /** Ends all faults. */
+  /** Clears all injected faults. */
   isWell(): void {
     this.#faults.length = 0
   }
@@ -138,15 +141,15 @@ export class Fake<State> implements AsyncDisposable {
     if (fault === 'hanging') return
     const [status, message] = (fault && errors[fault]) ?? []
     if (status !== undefined) {
-      const answer = { status, body: this.#api.errorBody(status, message ?? '') }
-      if (fault === 'broken') this.#api.broke?.(this.state, request, answer)
-      return this.#send(response, answer)
+      const failure = { status, body: this.#api.errorBody(status, message ?? '') }
+      if (fault === 'broken') this.#api.broke?.(this.state, request, failure)
+      return this.#send(response, failure)
     }
     const before = structuredClone(this.state)
     if (fault === 'late') this.#stale = { state: before, endMs: Date.now() + lateMs }
-    const answer = this.#api.answer(this.#stateFor(fault, isRead), request)
+    const result = this.#api.answer(this.#stateFor(fault, isRead), request)
     if (fault === 'silent') response.destroy()
-    else this.#send(response, answer, fault === 'partial')
+    else this.#send(response, result, fault === 'partial')
   }
 
   #nextFault(isRead: boolean): { readonly fault?: Fault; readonly lateMs: number } {

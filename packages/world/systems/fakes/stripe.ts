@@ -1,6 +1,6 @@
 /**
- * The part of Stripe's API that payments of customers need, as its documentation describes it. It refuses what Stripe refuses. Customers pay on the page
- * `/buy/PRICE`, and each change of a subscription becomes an event.
+ * Fakes the part of Stripe's API needed for customer payments, following its documentation. It rejects what Stripe
+ * rejects. Customers pay on the page `/buy/PRICE`, and each change to a subscription emits an event.
  */
 import { Fake, type FakeAnswer, type FakeApi, type FakeRequest } from './server.ts'
 
@@ -52,28 +52,28 @@ interface FakeObject {
   readonly created: number
   readonly [field: string]: unknown
 }
-type Listed = readonly FakeObject[] | undefined
+type ObjectList = readonly FakeObject[] | undefined
 
 export interface FakeStripeState {
-  /** The cents of each price, in euro a month. */
+  /** The monthly amount of each price, in euro cents. */
   readonly prices: Record<string, number>
   readonly customers: (FakeObject & { email: string | null; name: string | null })[]
-  /** The oldest first, like all lists here. One whose `current_period_end` is over is renewed, or ends. */
+  /** Oldest first, like all lists here. A subscription whose `current_period_end` has passed is renewed or ends. */
   readonly subscriptions: FakeSubscription[]
   /** One for each period of a subscription. */
   readonly charges: FakeCharge[]
   readonly checkouts: FakeCheckoutSession[]
   readonly refunds: (FakeObject & { readonly amount: number; readonly charge: string })[]
   readonly events: (FakeObject & { readonly type: string; readonly data: { readonly object: FakeObject } })[]
-  /** By idempotency key: the request and its answer. */
+  /** The request and its response, by idempotency key. */
   readonly answers: Record<string, { readonly request: string; readonly answer: FakeAnswer }>
 }
 
-/** Pages are short, so that every program is tested with several. */
+/** Pages are short, so that every client's pagination is exercised. */
 const pageSize = 3
 const monthS = 30 * 86_400
 
-/** A stand-in for Stripe, on a free port by default. Keys that begin with `rk_` may only read. */
+/** Starts a fake Stripe, on a free port by default. Keys that begin with `rk_` are read-only. */
 export function fakeStripe({ port = 0 }: { readonly port?: number } = {}): Promise<Fake<FakeStripeState>> {
   return new Fake(api).listen(port)
 }
@@ -93,43 +93,43 @@ const api: FakeApi<FakeStripeState> = {
   answer(state, request) {
     const { method, path, headers, params } = request
     const [, price] = /^\/buy\/(\w+)$/.exec(path) ?? []
-    if (price !== undefined) return method === 'POST' ? pay(state, price, params) : page(state, price)
+    if (price !== undefined) return method === 'POST' ? pay(state, price, params) : checkoutPage(state, price)
     const [, key = ''] = /^Bearer (.+)$/.exec(headers['authorization'] ?? '') ?? []
-    if (!/^[sr]k_/.test(key)) return refusal(401, 'Invalid API Key provided')
+    if (!/^[sr]k_/.test(key)) return errorResponse(401, 'Invalid API Key provided')
     if (key.startsWith('rk_') && method !== 'GET')
-      return refusal(403, 'The provided key does not have the required permissions')
+      return errorResponse(403, 'The provided key does not have the required permissions')
     const idempotencyKey = headers['idempotency-key']
     const before = method === 'POST' ? state.answers[idempotencyKey ?? ''] : undefined
     if (before !== undefined && before.request !== textOf(request)) {
-      return refusal(
+      return errorResponse(
         400,
         'Keys for idempotent requests can only be used with the same parameters they were first used with',
         'idempotency_error',
       )
     }
-    noteEvents(state)
+    emitEvents(state)
     const expanded = Object.entries(params).flatMap(([name, value]) =>
       name.startsWith('expand') ? value.split('.') : [],
     )
-    const answer = before?.answer ?? shown(route(state, request), expanded)
-    keep(state, request, answer)
-    return answer
+    const response = before?.answer ?? render(route(state, request), expanded)
+    cacheResponse(state, request, response)
+    return response
   },
-  broke: keep,
+  broke: cacheResponse,
   isRead: ({ method, path }) => method === 'GET' && path.startsWith('/v1/'),
 }
 
-/** Without the invoices for which nobody has asked: only their ids are there. */
-function shown<T>(value: T, expanded: readonly string[] = []): T {
-  const short = (name: string, one: unknown): unknown =>
-    /^(latest_)?invoice$/.test(name) && !expanded.includes(name) ? (one as FakeObject).id : one
-  return JSON.parse(JSON.stringify(value, short)) as T
+/** Returns a copy in which invoices that were not expanded are replaced by their ids. */
+function render<T>(value: T, expanded: readonly string[] = []): T {
+  const collapse = (name: string, field: unknown): unknown =>
+    /^(latest_)?invoice$/.test(name) && !expanded.includes(name) ? (field as FakeObject).id : field
+  return JSON.parse(JSON.stringify(value, collapse)) as T
 }
 
-/** Stripe answers a repeated key with the first answer, also if that was 500. */
-function keep({ answers }: FakeStripeState, request: FakeRequest, answer: FakeAnswer): void {
+/** Stores a response under its idempotency key. Stripe replays the first response, even a 500. */
+function cacheResponse({ answers }: FakeStripeState, request: FakeRequest, response: FakeAnswer): void {
   const key = request.headers['idempotency-key']
-  if (request.method === 'POST' && key !== undefined) answers[key] ??= { request: textOf(request), answer }
+  if (request.method === 'POST' && key !== undefined) answers[key] ??= { request: textOf(request), answer: response }
 }
 
 function textOf({ path, params }: FakeRequest): string {
@@ -144,20 +144,23 @@ function idOf(prefix: string): string {
   return `${prefix}_${crypto.randomUUID().replaceAll('-', '').slice(0, 24)}`
 }
 
-function page({ prices }: FakeStripeState, price: string): FakeAnswer {
+function checkoutPage({ prices }: FakeStripeState, price: string): FakeAnswer {
   const form = `<form method="post"><input name="email" placeholder="E-mail"> <input name="name" placeholder="Name"> <button>Pay</button></form>`
   const html = `<!doctype html><title>Checkout</title><h1>${(prices[price] ?? 0) / 100} € a month</h1>${form}`
-  return price in prices ? { headers: { 'content-type': 'text/html' }, body: html } : refusal(404, 'No such page')
+  return price in prices ? { headers: { 'content-type': 'text/html' }, body: html } : errorResponse(404, 'No such page')
 }
 
-/** As on the page of a payment link: each payment makes a new customer, and the card stays with the subscription. */
+/**
+ * Handles a payment as a payment link does: each creates a new customer, and the card is attached only to the
+ * subscription.
+ */
 function pay(state: FakeStripeState, price: string, params: FakeRequest['params']): FakeAnswer {
   const cents = state.prices[price]
-  if (cents === undefined) return refusal(404, 'No such page')
+  if (cents === undefined) return errorResponse(404, 'No such page')
   const { email = null, name = null, client_reference_id: reference = null } = params
   const customer = { id: idOf('cus'), created: nowS(), email, name }
   state.customers.push(customer)
-  const subscription = subscribed(state, customer.id, price, cents)
+  const subscription = createSubscription(state, customer.id, price, cents)
   state.checkouts.push({
     id: idOf('cs'),
     object: 'checkout.session',
@@ -171,13 +174,13 @@ function pay(state: FakeStripeState, price: string, params: FakeRequest['params'
     client_reference_id: reference,
     metadata: {},
   })
-  noteEvents(state)
+  emitEvents(state)
   return { body: subscription }
 }
 
-function subscribed(state: FakeStripeState, customer: string, price: string, cents: number): FakeSubscription {
+function createSubscription(state: FakeStripeState, customer: string, price: string, cents: number): FakeSubscription {
   const item = { id: idOf('si'), price: { id: price, unit_amount: cents, currency: 'eur' }, quantity: 1 }
-  const made: FakeSubscription = {
+  const subscription: FakeSubscription = {
     id: idOf('sub'),
     object: 'subscription',
     created: nowS(),
@@ -188,42 +191,45 @@ function subscribed(state: FakeStripeState, customer: string, price: string, cen
     items: { object: 'list', data: [item], has_more: false },
     metadata: {},
   }
-  made.latest_invoice = invoiceOf(state.charges, made)
-  state.subscriptions.push(made)
-  return made
+  subscription.latest_invoice = invoiceOf(state.charges, subscription)
+  state.subscriptions.push(subscription)
+  return subscription
 }
 
-/** Each change of a subscription is an event, and so are refunds and disputes. */
-function noteEvents({ subscriptions, charges, events }: FakeStripeState): void {
-  const note = (type: string, object: FakeObject): void => {
+/** Emits an event for each changed subscription, refund and dispute. */
+function emitEvents({ subscriptions, charges, events }: FakeStripeState): void {
+  const emit = (type: string, object: FakeObject): void => {
     events.push({ id: idOf('evt'), object: 'event', created: nowS(), type, data: { object } })
   }
-  const isNoted = (type: string, test: (object: FakeObject) => boolean): boolean =>
+  const wasEmitted = (type: string, test: (object: FakeObject) => boolean): boolean =>
     events.some((event) => event.type === type && test(event.data.object))
-  for (const one of subscriptions) {
-    const { current_period_end: endS = Infinity } = one
-    if (one.status === 'active' && endS <= nowS()) renew(charges, one)
-    const last = events.findLast(({ data }) => data.object.id === one.id)?.data.object
-    const now = shown(one) as unknown as FakeObject
-    if (JSON.stringify(last) === JSON.stringify(now)) continue
-    const type = last === undefined ? 'created' : one.status === 'canceled' ? 'deleted' : 'updated'
-    note(`customer.subscription.${type}`, now)
+  for (const subscription of subscriptions) {
+    const { current_period_end: endS = Infinity } = subscription
+    if (subscription.status === 'active' && endS <= nowS()) renew(charges, subscription)
+    const last = events.findLast(({ data }) => data.object.id === subscription.id)?.data.object
+    const current = render(subscription) as unknown as FakeObject
+    if (JSON.stringify(last) === JSON.stringify(current)) continue
+    const type = last === undefined ? 'created' : subscription.status === 'canceled' ? 'deleted' : 'updated'
+    emit(`customer.subscription.${type}`, current)
   }
-  for (const one of charges) {
-    const { id, amount_refunded: back, disputed } = one
-    if (back > 0 && !isNoted('charge.refunded', (last) => last.id === id && last['amount_refunded'] === back))
-      note('charge.refunded', shown(one) as unknown as FakeObject)
-    if (disputed && !isNoted('charge.dispute.created', ({ charge }) => charge === id))
-      note('charge.dispute.created', { id: idOf('dp'), object: 'dispute', created: nowS(), charge: id })
+  for (const candidate of charges) {
+    const { id, amount_refunded: refunded, disputed } = candidate
+    if (
+      refunded > 0 &&
+      !wasEmitted('charge.refunded', (last) => last.id === id && last['amount_refunded'] === refunded)
+    )
+      emit('charge.refunded', render(candidate) as unknown as FakeObject)
+    if (disputed && !wasEmitted('charge.dispute.created', ({ charge }) => charge === id))
+      emit('charge.dispute.created', { id: idOf('dp'), object: 'dispute', created: nowS(), charge: id })
   }
 }
 
-/** The next period begins, and is paid. */
-function renew(charges: FakeCharge[], one: FakeSubscription): void {
-  if (one.cancel_at_period_end) one.status = 'canceled'
+/** Starts and pays the next period, or ends a subscription that is set to cancel. */
+function renew(charges: FakeCharge[], subscription: FakeSubscription): void {
+  if (subscription.cancel_at_period_end) subscription.status = 'canceled'
   else {
-    one.current_period_end = nowS() + monthS
-    one.latest_invoice = invoiceOf(charges, one)
+    subscription.current_period_end = nowS() + monthS
+    subscription.latest_invoice = invoiceOf(charges, subscription)
   }
 }
 
@@ -243,41 +249,43 @@ function route(state: FakeStripeState, { method, path, params }: FakeRequest): F
   const [, kind = '', id, action] = /^\/v1\/([a-z]+(?:\/sessions)?)(?:\/(\w+))?(?:\/(expire))?$/.exec(path) ?? []
   const { customers, subscriptions, charges, checkouts, refunds, events } = state
   const kinds = { customers, subscriptions, charges, 'checkout/sessions': checkouts, refunds, events }
-  const all = kinds[kind as keyof typeof kinds] as unknown as Listed
-  if (all === undefined) return refusal(404, `Unrecognized request URL (${method}: ${path})`)
-  if (id === undefined && method === 'GET') return list(all, params)
+  const objects = kinds[kind as keyof typeof kinds] as unknown as ObjectList
+  if (objects === undefined) return errorResponse(404, `Unrecognized request URL (${method}: ${path})`)
+  if (id === undefined && method === 'GET') return list(objects, params)
   if (id === undefined && kind === 'subscriptions') return subscribe(state, params)
   if (id === undefined && kind === 'refunds') return refund(state, params)
-  const one = all.find((each) => each.id === id)
-  if (one === undefined) return refusal(404, `No such ${kind}: '${id}'`)
-  if (method === 'GET') return { body: one }
-  if ('client_reference_id' in one || action === 'expire') {
-    if (action !== 'expire' || one['status'] !== 'open')
-      return refusal(400, 'Only Checkout Sessions with a status in ["open"] can be expired')
-    return { body: Object.assign(one, { status: 'expired' }) }
+  const target = objects.find((candidate) => candidate.id === id)
+  if (target === undefined) return errorResponse(404, `No such ${kind}: '${id}'`)
+  if (method === 'GET') return { body: target }
+  if ('client_reference_id' in target || action === 'expire') {
+    if (action !== 'expire' || target['status'] !== 'open')
+      return errorResponse(400, 'Only Checkout Sessions with a status in ["open"] can be expired')
+    return { body: Object.assign(target, { status: 'expired' }) }
   }
-  if (kind !== 'subscriptions') return refusal(400, 'this stand-in cannot change it')
-  if (one['status'] === 'canceled' && method === 'DELETE') return refusal(404, `No such subscription: '${id}'`)
-  if (method === 'DELETE') return { body: Object.assign(one, { status: 'canceled' }) }
+  if (kind !== 'subscriptions') return errorResponse(400, 'this stand-in cannot change it')
+  if (target['status'] === 'canceled' && method === 'DELETE') return errorResponse(404, `No such subscription: '${id}'`)
+  if (method === 'DELETE') return { body: Object.assign(target, { status: 'canceled' }) }
   const { cancel_at_period_end: ends, ...others } = params
-  if (one['status'] === 'canceled' || Object.keys(others).length > 0 || !/^(true|false)$/.test(ends ?? ''))
-    return refusal(400, 'This stand-in takes only cancel_at_period_end, for a subscription that has not ended')
-  return { body: Object.assign(one, { cancel_at_period_end: ends === 'true' }) }
+  if (target['status'] === 'canceled' || Object.keys(others).length > 0 || !/^(true|false)$/.test(ends ?? ''))
+    return errorResponse(400, 'This stand-in takes only cancel_at_period_end, for a subscription that has not ended')
+  return { body: Object.assign(target, { cancel_at_period_end: ends === 'true' }) }
 }
 
-/** The newest first. Without a status, everything but canceled subscriptions. */
-function list(all: readonly FakeObject[], params: FakeRequest['params']): FakeAnswer {
+/** Lists objects, newest first. Without `status`, canceled subscriptions are omitted. */
+function list(objects: readonly FakeObject[], params: FakeRequest['params']): FakeAnswer {
   const { status, limit = '10', starting_after: last, 'created[gte]': since = '0', ...filters } = params
   const unknown = Object.keys(filters).find(
     (name) => !/^(customer|email|subscription|charge|(expand|types)\[\d*\])$/.test(name),
   )
-  if (unknown !== undefined) return refusal(400, `Received unknown parameter: ${unknown}`)
-  if (status !== undefined && !states.test(status)) return refusal(400, `Invalid status: ${status}`)
+  if (unknown !== undefined) return errorResponse(400, `Received unknown parameter: ${unknown}`)
+  if (status !== undefined && !states.test(status)) return errorResponse(400, `Invalid status: ${status}`)
   const types = Object.entries(params).flatMap(([name, type]) => (name.startsWith('types[') ? [type] : []))
-  const matching = all
-    .filter((one) => types.length === 0 || types.includes(String(one['type'])))
-    .filter((one) => (status === undefined ? one['status'] !== 'canceled' : ['all', one['status']].includes(status)))
-    .filter((one) => Object.entries(filters).every(([name, value]) => name.includes('[') || one[name] === value))
+  const matching = objects
+    .filter((object) => types.length === 0 || types.includes(String(object['type'])))
+    .filter((object) =>
+      status === undefined ? object['status'] !== 'canceled' : ['all', object['status']].includes(status),
+    )
+    .filter((object) => Object.entries(filters).every(([name, value]) => name.includes('[') || object[name] === value))
     .filter(({ created }) => created >= Number(since))
     .toReversed()
   const from = last === undefined ? 0 : matching.findIndex(({ id }) => id === last) + 1
@@ -288,36 +296,39 @@ function list(all: readonly FakeObject[], params: FakeRequest['params']): FakeAn
 const states =
   /^(all|active|past_due|unpaid|canceled|incomplete|incomplete_expired|trialing|paused|ended|open|complete|expired)$/
 
-/** For programs of a shop. Checkout leaves no card with the customer, so this fails for those who have paid there. */
+/**
+ * Creates a subscription through the API, as a shop's backend would. Checkout stores no card on the customer, so this
+ * fails for customers who paid there.
+ */
 function subscribe(state: FakeStripeState, params: FakeRequest['params']): FakeAnswer {
   const { customer: id, 'items[0][price]': price = '' } = params
-  const customer = state.customers.find((one) => one.id === id)
+  const customer = state.customers.find((candidate) => candidate.id === id)
   const cents = state.prices[price]
-  if (customer === undefined) return refusal(400, `No such customer: '${id}'`)
-  if (cents === undefined) return refusal(400, `No such price: '${price}'`)
+  if (customer === undefined) return errorResponse(400, `No such customer: '${id}'`)
+  if (cents === undefined) return errorResponse(400, `No such price: '${price}'`)
   if (customer['invoice_settings'] === undefined)
-    return refusal(400, 'This customer has no attached payment source or default payment method.')
-  const made = subscribed(state, customer.id, price, cents)
+    return errorResponse(400, 'This customer has no attached payment source or default payment method.')
+  const subscription = createSubscription(state, customer.id, price, cents)
   for (const [name, value] of Object.entries(params)) {
     const [, label] = /^metadata\[(.+)\]$/.exec(name) ?? []
-    if (label !== undefined) made.metadata[label] = value
+    if (label !== undefined) subscription.metadata[label] = value
   }
-  return { body: made }
+  return { body: subscription }
 }
 
 function refund({ charges, refunds }: FakeStripeState, params: FakeRequest['params']): FakeAnswer {
   const charge = charges.find(({ id }) => id === params['charge'])
-  if (charge === undefined) return refusal(404, `No such charge: '${params['charge']}'`)
-  const left = charge.amount - charge.amount_refunded
-  const amount = Number(params['amount'] ?? left)
-  if (left === 0) return refusal(400, `Charge ${charge.id} has already been refunded.`)
-  if (amount > left) return refusal(400, 'Refund amount is greater than unrefunded amount on charge')
+  if (charge === undefined) return errorResponse(404, `No such charge: '${params['charge']}'`)
+  const refundable = charge.amount - charge.amount_refunded
+  const amount = Number(params['amount'] ?? refundable)
+  if (refundable === 0) return errorResponse(400, `Charge ${charge.id} has already been refunded.`)
+  if (amount > refundable) return errorResponse(400, 'Refund amount is greater than unrefunded amount on charge')
   charge.amount_refunded += amount
-  const made = { id: idOf('re'), created: nowS(), object: 'refund', amount, charge: charge.id, currency: 'eur' }
-  refunds.push(made)
-  return { body: made }
+  const created = { id: idOf('re'), created: nowS(), object: 'refund', amount, charge: charge.id, currency: 'eur' }
+  refunds.push(created)
+  return { body: created }
 }
 
-function refusal(status: number, message: string, type = 'invalid_request_error'): FakeAnswer {
+function errorResponse(status: number, message: string, type = 'invalid_request_error'): FakeAnswer {
   return { status, body: { error: { type, message } } }
 }

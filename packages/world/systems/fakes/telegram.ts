@@ -1,4 +1,4 @@
-/** The part of Telegram's Bot API that sets webhooks and sends messages. */
+/** Fakes the part of Telegram's Bot API that sets webhooks and sends messages. */
 import { Fake, type FakeAnswer, type FakeApi } from './server.ts'
 
 export interface FakeBot {
@@ -9,16 +9,16 @@ export interface FakeBot {
   last_error_date?: number
   last_error_message?: string
   max_connections?: number
-  /** The one in use, whether it was fixed or resolved. */
+  /** The IP address in use, whether fixed or resolved. */
   ip_address?: string
-  /** Telegram never shows it. */
+  /** Telegram never returns it. */
   secret_token?: string
 }
 
 export interface FakeTelegramState {
-  /** By their tokens. */
+  /** By token. */
   readonly bots: Record<string, FakeBot>
-  /** All that were sent. */
+  /** All messages sent so far. */
   readonly messages: {
     readonly message_id: number
     readonly date: number
@@ -27,7 +27,7 @@ export interface FakeTelegramState {
   }[]
 }
 
-/** A stand-in for Telegram. `bots` are the tokens of the bots that there are. */
+/** Starts a fake Telegram. `bots` are the tokens of the bots that exist. */
 export async function fakeTelegram(...bots: readonly string[]): Promise<Fake<FakeTelegramState>> {
   const telegram = await new Fake(api).listen()
   for (const token of bots) {
@@ -36,17 +36,17 @@ export async function fakeTelegram(...bots: readonly string[]): Promise<Fake<Fak
   return telegram
 }
 
-/** The address of every name. It is reserved for documentation. */
-const resolved = '192.0.2.1'
+/** The address to which every host name resolves. It is reserved for documentation. */
+const resolvedAddress = '192.0.2.1'
 
 const api: FakeApi<FakeTelegramState> = {
   start: () => ({ bots: {}, messages: [] }),
-  errorBody: (status, message) => refusal(status, message).body,
+  errorBody: (status, message) => errorResponse(status, message).body,
   isRead: ({ path }) => path.includes('/get'),
   answer({ bots, messages }, { path, params }) {
     const [, token = '', method = ''] = /^\/bot([^/]+)\/(\w+)$/.exec(path) ?? []
     const bot = bots[token]
-    if (bot === undefined) return refusal(401, 'Unauthorized')
+    if (bot === undefined) return errorResponse(401, 'Unauthorized')
     if (method === 'getWebhookInfo') {
       const { secret_token: _secret, ...info } = bot
       return { body: { ok: true, result: info } }
@@ -54,21 +54,21 @@ const api: FakeApi<FakeTelegramState> = {
     if (method === 'setWebhook') {
       const { url = '', max_connections: connections = '40', secret_token: secret, ip_address: address } = params
       if (url !== '' && !url.startsWith('https://'))
-        return refusal(400, 'Bad Request: bad webhook: An HTTPS URL must be provided for webhook')
+        return errorResponse(400, 'Bad Request: bad webhook: An HTTPS URL must be provided for webhook')
       const { pending_update_count } = bot
       bots[token] = {
         url,
         has_custom_certificate: false,
         pending_update_count,
         max_connections: Number(connections),
-        ip_address: address ?? resolved,
+        ip_address: address ?? resolvedAddress,
         ...(secret !== undefined && { secret_token: secret }),
       }
       return { body: { ok: true, result: true, description: 'Webhook was set' } }
     }
-    if (method !== 'sendMessage') return refusal(404, 'Not Found')
+    if (method !== 'sendMessage') return errorResponse(404, 'Not Found')
     const { chat_id: chat, text } = params
-    if (chat === undefined || text === undefined) return refusal(400, 'Bad Request: message text is empty')
+    if (chat === undefined || text === undefined) return errorResponse(400, 'Bad Request: message text is empty')
     const message = {
       message_id: messages.length + 1,
       date: Math.floor(Date.now() / 1_000),
@@ -80,6 +80,6 @@ const api: FakeApi<FakeTelegramState> = {
   },
 }
 
-function refusal(status: number, description: string): FakeAnswer {
+function errorResponse(status: number, description: string): FakeAnswer {
   return { status, body: { ok: false, error_code: status, description } }
 }

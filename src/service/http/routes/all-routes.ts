@@ -1,4 +1,4 @@
-/** All routes of HTTP. */
+/** All HTTP routes. */
 import { operations } from '../../operations/all-operations.ts'
 import { routesOf, type Route } from '../route.ts'
 import { backupRoutes } from './backup.ts'

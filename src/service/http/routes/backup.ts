@@ -1,8 +1,8 @@
-/** A backup of the whole node while it runs. */
+/** Online backup of the whole node. */
 import { Readable } from 'node:stream'
 import { backupBytes } from '../../../node/storage/backup-bytes.ts'
 import { httpRoute, type Route } from '../route.ts'
-import { object, text } from '../../../base/schema.ts'
+import { object, string } from '../../../base/schema.ts'
 
 const media = 'application/octet-stream'
 
@@ -12,7 +12,7 @@ export const backupRoutes: readonly Route[] = [
     says: 'Returns everything on this node, including history and the tokens of watches, in the format of `skein backup`.',
     right: 'admin',
     parameters: object({}),
-    answer: { ...text, description: 'The backup. It ends with a checksum, so a reader can tell if it is complete.' },
+    answer: { ...string, description: 'The backup. It ends with a checksum, so a reader can tell if it is complete.' },
     media,
     codes: [],
     async respond({ service, reply }) {

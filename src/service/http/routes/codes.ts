@@ -1,7 +1,7 @@
-/** Codes for links that open a web page with a token. */
+/** One-time codes for links that open a web page with a token. */
 import { SkeinError } from '../../../base/errors.ts'
 import { httpRoute, type Route } from '../route.ts'
-import { object, text, whole } from '../../../base/schema.ts'
+import { object, string, integer } from '../../../base/schema.ts'
 
 export const codeRoutes: readonly Route[] = [
   httpRoute({
@@ -9,7 +9,7 @@ export const codeRoutes: readonly Route[] = [
     says: 'Returns a code that stands for the token of this request: once, and for a minute. A link may hold it.',
     right: 'checked-inside',
     parameters: object({}),
-    answer: object({ code: text, validMs: whole }),
+    answer: object({ code: string, validMs: integer }),
     codes: [],
     respond({ service, caller, reply }) {
       const [, token] = /^Bearer +(\S+)$/i.exec(reply.request.headers.authorization ?? '') ?? []
@@ -23,8 +23,8 @@ export const codeRoutes: readonly Route[] = [
     says: 'Returns the token that a code stands for. This request needs no token.',
     open: true,
     right: 'checked-inside',
-    parameters: object({ code: text }),
-    answer: object({ token: text }),
+    parameters: object({ code: string }),
+    answer: object({ token: string }),
     codes: ['unauthenticated'],
     respond: ({ service }, { code }) => ({ token: service.codes.redeem(code) }),
   }),

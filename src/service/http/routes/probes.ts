@@ -1,12 +1,12 @@
 /** Health probes and metrics. */
 import { SkeinError } from '../../../base/errors.ts'
-import { must } from '../../access-rights.ts'
+import { requirePermission } from '../../access-rights.ts'
 import { metricsSpace } from '../../tokens.ts'
-import { ownTroubles } from '../../own-troubles.ts'
+import { ownProblems } from '../../own-troubles.ts'
 import { httpRoute, type Route } from '../route.ts'
-import { count, listOf, number, object, text, truth, whole } from '../../../base/schema.ts'
+import { count, listOf, number, object, string, boolean, integer } from '../../../base/schema.ts'
 
-/** What `passed` calls the troubles that make a node unfit. */
+/** The names under which `passed` reports the problems that make a node unready. */
 const causes: Readonly<Record<string, string>> = { disk: 'state', clock: 'clock', node: 'joining' }
 
 export const probeRoutes: readonly Route[] = [
@@ -16,7 +16,7 @@ export const probeRoutes: readonly Route[] = [
     open: true,
     right: 'checked-inside',
     parameters: object({}),
-    answer: object({ state: text }),
+    answer: object({ state: string }),
     codes: ['closed'],
     respond({ service }) {
       const { state } = service.node.status()
@@ -36,18 +36,18 @@ export const probeRoutes: readonly Route[] = [
       'peers?': count('The number of connected nodes, at least.'),
     }),
     answer: object({
-      ready: truth,
-      state: text,
-      gaps: whole,
+      ready: boolean,
+      state: string,
+      gaps: integer,
       lagMs: number,
-      queueBytes: whole,
-      peers: { ...whole, description: 'The number of connected nodes.' },
+      queueBytes: integer,
+      peers: { ...integer, description: 'The number of connected nodes.' },
       passed: {
-        ...listOf(text),
+        ...listOf(string),
         description:
           'The limits that are exceeded. Also `state`: the disk refuses writes; `joining`: it does not have everything yet; `clock`: it is wrong.',
       },
-      says: { ...text, description: 'What is wrong with this node, in words.' },
+      says: { ...string, description: 'What is wrong with this node, in words.' },
     }),
     statuses: { 503: 'A limit is exceeded, or the node accepts no writes.' },
     codes: [],
@@ -55,14 +55,14 @@ export const probeRoutes: readonly Route[] = [
       const { node } = service
       const { state, waitingBytes } = node.status()
       const { gaps, lagMs, queueBytes } = node.fleet.health()
-      const figures = { gaps, lag: lagMs, queue: queueBytes + waitingBytes }
-      const passed: string[] = Object.entries(figures)
-        .filter(([name, figure]) => figure > (limits[name as keyof typeof figures] ?? Infinity))
+      const measurements = { gaps, lag: lagMs, queue: queueBytes + waitingBytes }
+      const passed: string[] = Object.entries(measurements)
+        .filter(([name, value]) => value > (limits[name as keyof typeof measurements] ?? Infinity))
         .map(([name]) => name)
       const peers = node.peers.list().filter(({ linked }) => linked).length
       if (peers < (limits.peers ?? 0)) passed.push('peers')
-      const troubles = ownTroubles(service)
-      passed.push(...troubles.flatMap(({ kind }) => causes[kind] ?? []))
+      const problems = ownProblems(service)
+      passed.push(...problems.flatMap(({ kind }) => causes[kind] ?? []))
       if (node.failure !== undefined) passed.push('documents')
       if (passed.length > 0) reply.code(503)
       return {
@@ -70,10 +70,10 @@ export const probeRoutes: readonly Route[] = [
         state,
         gaps,
         lagMs,
-        queueBytes: figures.queue,
+        queueBytes: measurements.queue,
         peers,
         passed,
-        says: troubles.map(({ says }) => `${says}.`).join(' '),
+        says: problems.map(({ says }) => `${says}.`).join(' '),
       }
     },
   }),
@@ -82,11 +82,11 @@ export const probeRoutes: readonly Route[] = [
     says: 'Returns metrics in the text format of Prometheus.',
     right: 'checked-inside',
     parameters: object({}),
-    answer: text,
+    answer: string,
     media: 'text/plain',
     codes: [],
     respond({ service, caller, reply }) {
-      must(caller, 'read', metricsSpace)
+      requirePermission(caller, 'read', metricsSpace)
       reply.header('content-type', 'text/plain; version=0.0.4; charset=utf-8')
       return service.metrics()
     },

@@ -1,10 +1,10 @@
 /** Watching over HTTP, with server-sent events. See `events.ts`. */
 import { jsonOf } from '../../../base/json.ts'
 import type { Watch } from '../../../node/watch/watch.ts'
-import type { ServerSent } from '../events.ts'
+import type { ServerSentEvent } from '../events.ts'
 import { httpRoute, type Route } from '../route.ts'
-import { watched } from '../../parameters.ts'
-import { object, text } from '../../../base/schema.ts'
+import { watchParameters } from '../../parameters.ts'
+import { object, string } from '../../../base/schema.ts'
 
 const media = 'text/event-stream'
 
@@ -14,25 +14,25 @@ export const watchRoutes: readonly Route[] = [
     says: 'Sends changes as server-sent events, from now on or from a token on. A `gap` reports missing events.',
     right: 'read',
     parameters: object({
-      space: text,
-      ...watched,
-      'since?': { ...text, description: 'Continue after this token. If that is impossible, a gap says why.' },
-      'lastEventId?': { ...text, description: 'The token of the last event. Browsers send it when they reconnect.' },
+      space: string,
+      ...watchParameters,
+      'since?': { ...string, description: 'Continue after this token. If that is impossible, a gap says why.' },
+      'lastEventId?': { ...string, description: 'The token of the last event. Browsers send it when they reconnect.' },
     }),
-    answer: { ...text, description: 'Events: `change`, `gap` and, before the server closes, `end`.' },
+    answer: { ...string, description: 'Events: `change`, `gap` and, before the server closes, `end`.' },
     media,
     codes: ['invalid_key', 'not_found', 'invalid_token'],
     respond(call, { lastEventId: since, ...args }) {
-      const wanted = { ...args, ...(since !== undefined && { since }) }
-      return call.events.send(call, (signal) => changes(call.service.watch(wanted, signal)))
+      const query = { ...args, ...(since !== undefined && { since }) }
+      return call.events.send(call, (signal) => changes(call.service.watch(query, signal)))
     },
   }),
   httpRoute({
     http: 'GET /v1/watch/presence',
     says: 'Sends who is present in a space, then who comes and goes, as server-sent events.',
     right: 'read',
-    parameters: object({ space: text }),
-    answer: { ...text, description: 'Events: `all`, `here`, `gone` and, before the server closes, `end`.' },
+    parameters: object({ space: string }),
+    answer: { ...string, description: 'Events: `all`, `here`, `gone` and, before the server closes, `end`.' },
     media,
     codes: ['invalid_key', 'not_found'],
     respond: (call, { space }) =>
@@ -42,8 +42,8 @@ export const watchRoutes: readonly Route[] = [
     http: 'GET /v1/conflicts/watch',
     says: 'Sends what happens to conflicts, as server-sent events. They name no entries, so the right to read all is needed.',
     right: 'read',
-    parameters: object({ 'space?': text }),
-    answer: { ...text, description: 'Events: `conflict`, `gap` and, before the server closes, `end`.' },
+    parameters: object({ 'space?': string }),
+    answer: { ...string, description: 'Events: `conflict`, `gap` and, before the server closes, `end`.' },
     media,
     codes: ['not_found'],
     respond: (call, { space }) =>
@@ -53,7 +53,7 @@ export const watchRoutes: readonly Route[] = [
   }),
 ]
 
-async function* changes(events: Watch): AsyncGenerator<ServerSent, void, void> {
+async function* changes(events: Watch): AsyncGenerator<ServerSentEvent, void, void> {
   // Send a token first. A client that loses its connection before the first event can then resume from here.
   yield { id: events.token }
   for await (const event of events) yield { name: event.kind, id: event.token, data: jsonOf(event) }
@@ -62,6 +62,6 @@ async function* changes(events: Watch): AsyncGenerator<ServerSent, void, void> {
 async function* named<Event>(
   events: AsyncIterable<Event>,
   nameOf: (event: Event) => string,
-): AsyncGenerator<ServerSent, void, void> {
+): AsyncGenerator<ServerSentEvent, void, void> {
   for await (const event of events) yield { name: nameOf(event), data: event }
 }

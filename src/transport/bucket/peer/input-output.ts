@@ -1,34 +1,34 @@
-/** All that goes into the peer of a bucket and comes out of it. */
+/** The inputs and outputs of the `BucketPeer` state machine. */
 import type { SkeinError } from '../../../base/errors.ts'
 import type { Prng } from '../../../base/prng.ts'
 import type { Frame } from '../../../wire/frame.ts'
-import type { BucketAnswer, BucketRequest } from './requests.ts'
+import type { BucketResponse, BucketRequest } from './requests.ts'
 import type { BucketTiming } from './timing.ts'
-import type { ShortLived } from './writer-names.ts'
+import type { ShortLivedMember } from './writer-names.ts'
 
 export type BucketInput =
-  /** Reads what the bucket has. The output `ready` follows. */
+  /** Reads the current contents of the bucket. The output `ready` follows. */
   | { readonly kind: 'open' }
   | { readonly kind: 'frames'; readonly frames: readonly Frame[] }
-  /** `storeMs` is the time by the clock of the store. */
+  /** Responses to a `requests` output. `storeMs` is the time on the object store's clock. */
   | {
       readonly kind: 'answers'
       readonly task: number
-      readonly answers: readonly BucketAnswer[]
+      readonly answers: readonly BucketResponse[]
       readonly storeMs: number
     }
   | { readonly kind: 'timer' }
-  /** The node no longer has purged values. The output `purged` follows once the bucket has none either. */
+  /** The node has purged values. The output `purged` follows once they are gone from the bucket too. */
   | { readonly kind: 'purge' }
-  /** Stores what the node has said, then ends. */
+  /** Flushes what the node has sent, then stops. */
   | { readonly kind: 'end' }
 
 export type BucketOutput =
   | { readonly kind: 'ready' }
   | { readonly kind: 'frames'; readonly frames: readonly Frame[] }
-  /** Send these requests at the same time. Their answers belong to this task. */
+  /** Requests to send concurrently. Their responses must be returned with the same `task`. */
   | { readonly kind: 'requests'; readonly task: number; readonly requests: readonly BucketRequest[] }
-  /** An object is damaged or foreign, and counts as empty. */
+  /** An object is corrupt or foreign, and is treated as empty. */
   | { readonly kind: 'skipped'; readonly name: string; readonly why: string }
   | { readonly kind: 'purged' }
   | { readonly kind: 'ended'; readonly error: SkeinError | undefined }
@@ -39,15 +39,18 @@ export interface BucketPeerConfig {
   /** 16 hexadecimal digits. */
   readonly fleet: string
   readonly random: Prng
-  /** A host makes snapshots early, and deletes what they cover. */
+  /** A host takes snapshots sooner than other members, and deletes the objects that they cover. */
   readonly isHost: boolean
-  /** The most stored bytes of the spaces that this node holds. */
+  /** Maximum stored size of the spaces that this node replicates. */
   readonly roomBytes: number
-  /** Does this node hold a space of that name? */
+  /** Reports whether this node replicates the named space. */
   readonly holds: (name: string) => boolean
-  /** Snapshots that turned out to be damaged. The next link to the same bucket needs to know them. */
+  /** Snapshots found to be corrupt. The set is shared with the next link to the same bucket. */
   readonly damaged: Set<string>
-  /** Set for a member that has only this bucket. It takes a name of an earlier one, so that spaces have few writers. */
-  readonly member?: ShortLived
+  /**
+   * Set for a member whose only storage is this bucket. It reuses an earlier member's writer name, which keeps the
+   * number of origins small.
+   */
+  readonly member?: ShortLivedMember
   readonly timing?: Partial<BucketTiming>
 }

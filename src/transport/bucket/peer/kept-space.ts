@@ -1,39 +1,48 @@
-/** A space in a bucket: its stored deltas, and deltas of the node that wait to be stored. The deltas themselves stay in the bucket. */
-import type { Deltas, Dot, Frame, HeldSpace, OriginId, Run, SpaceId, VectorFrame } from '../../../wire/frame.ts'
+/**
+ * Tracks one space in a bucket: an index of its stored deltas, and the node's deltas that are pending upload. Stored
+ * deltas are not kept in memory here.
+ */
+import type { Deltas, Dot, Frame, ReplicatedSpace, OriginId, Run, SpaceId, VectorFrame } from '../../../wire/frame.ts'
 
-interface WaitingDelta extends Dot {
+interface PendingDelta extends Dot {
   readonly body: Uint8Array
 }
 
-/** From the sequence `seq` on, the deltas of an origin are in the object `log` of the log. */
-interface Part {
+/** An origin's deltas from sequence `seq` on are in log object number `log`. */
+interface LogPosition {
   readonly seq: number
   readonly log: number
 }
 
-export interface KeptSpace {
-  readonly held: HeldSpace
-  /** The node has held it since the link is up. */
+export interface BucketSpace {
+  readonly held: ReplicatedSpace
+  /** The node has replicated the space at some time since the link came up. */
   isShared: boolean
-  /** The node has had everything that is in the bucket, at least once since then. */
+  /** The node has caught up with the bucket at least once since the link came up. */
   isWhole: boolean
-  /** The deltas in the bucket. */
+  /** The version vector of the deltas in the bucket. */
   readonly vector: Map<OriginId, number>
-  readonly parts: Map<OriginId, Part[]>
-  /** Deltas of the node that are not in the bucket yet, in the order in which they came, and the last one of each origin. */
-  waiting: WaitingDelta[]
+  readonly parts: Map<OriginId, LogPosition[]>
+  /**
+   * The node's deltas that are not in the bucket yet, in arrival order. `waitingTo` has the highest such sequence per
+   * origin.
+   */
+  waiting: PendingDelta[]
   waitingBytes: number
   readonly waitingTo: Map<OriginId, number>
-  /** The bucket lacks deltas that are no longer in the log of the node. Only a snapshot can bring their content. */
+  /** The bucket is missing deltas that the node has pruned from its log. Only a snapshot can supply their content. */
   isBehind: boolean
-  /** The context of the node's last greeting, and the context at which node and bucket were equal. A context never returns to an earlier value. */
+  /**
+   * The context in the node's last sync digest. `equalAt` is the context at which node and bucket were equal. A context
+   * never returns to an earlier value.
+   */
   greeted: string
-  /** When the node was last asked for its vector. */
+  /** When the node's version vector was last requested. */
   askedMs: number
   equalAt: string | undefined
 }
 
-export function keptSpace(held: HeldSpace, isShared: boolean): KeptSpace {
+export function createBucketSpace(held: ReplicatedSpace, isShared: boolean): BucketSpace {
   const maps = { vector: new Map(), parts: new Map(), waitingTo: new Map() }
   return {
     held,
@@ -49,33 +58,43 @@ export function keptSpace(held: HeldSpace, isShared: boolean): KeptSpace {
   }
 }
 
-/** The deltas in the bucket, and those on their way there. */
-export function vectorOf({ held, vector, waitingTo }: KeptSpace, answer: boolean): VectorFrame {
+/** Builds the version vector frame for the deltas that are in the bucket or pending upload. */
+export function bucketVectorFrame({ held, vector, waitingTo }: BucketSpace, answer: boolean): VectorFrame {
   const entries = [...new Map([...vector, ...waitingTo])].map(([origin, seq]) => ({ origin, seq }))
   return { kind: 'vector', space: held.id, entries, form: 'full', answer }
 }
 
-/** The objects of the log with the deltas from these on, in order. Undefined if the log is not known that far back. */
-export function objectsWith({ vector, parts }: KeptSpace, next: ReadonlyMap<OriginId, number>): number[] | undefined {
+/**
+ * Returns, in order, the numbers of the log objects that hold the deltas from `next` on. Returns undefined if the index
+ * does not reach that far back.
+ */
+export function logObjectsFrom(
+  { vector, parts }: BucketSpace,
+  next: ReadonlyMap<OriginId, number>,
+): number[] | undefined {
   const numbers = new Set<number>()
   for (const [origin, from] of next) {
-    const known = parts.get(origin) ?? []
-    if (from < firstKnown({ vector, parts }, origin)) return undefined
-    for (let at = known.length - 1; at >= 0; at--) {
-      const part = known[at] as Part
-      numbers.add(part.log)
-      if (part.seq <= from) break
+    const positions = parts.get(origin) ?? []
+    if (from < firstIndexedSeq({ vector, parts }, origin)) return undefined
+    for (let at = positions.length - 1; at >= 0; at--) {
+      const position = positions[at] as LogPosition
+      numbers.add(position.log)
+      if (position.seq <= from) break
     }
   }
   return [...numbers].sort((a, b) => a - b)
 }
 
-function firstKnown({ vector, parts }: Pick<KeptSpace, 'vector' | 'parts'>, origin: OriginId): number {
+function firstIndexedSeq({ vector, parts }: Pick<BucketSpace, 'vector' | 'parts'>, origin: OriginId): number {
   return parts.get(origin)?.[0]?.seq ?? (vector.get(origin) ?? 0) + 1
 }
 
-/** The deltas of a space from these sequences on. */
-export function runsIn(frames: readonly Frame[], space: SpaceId, next: ReadonlyMap<OriginId, number>): readonly Run[] {
+/** Extracts a space's deltas from the sequences in `next` on. */
+export function extractRuns(
+  frames: readonly Frame[],
+  space: SpaceId,
+  next: ReadonlyMap<OriginId, number>,
+): readonly Run[] {
   const after = new Map(next)
   return frames.flatMap((frame) => {
     if (frame.kind !== 'deltas' || frame.space !== space) return []
@@ -94,25 +113,25 @@ export function sizeOfRuns(runs: readonly Run[]): number {
   return sum
 }
 
-/** More of this is in the bucket: less waits, and the node may have something else. */
-function dropKnown(kept: KeptSpace): void {
-  const { vector, waitingTo } = kept
-  kept.equalAt = undefined
-  kept.waiting = kept.waiting.filter(({ origin, seq }) => seq > (vector.get(origin) ?? 0))
-  kept.waitingBytes = kept.waiting.reduce((sum, { body }) => sum + body.length, 0)
+/** Drops the pending deltas that the bucket now has. Node and bucket must be compared again. */
+function dropStored(space: BucketSpace): void {
+  const { vector, waitingTo } = space
+  space.equalAt = undefined
+  space.waiting = space.waiting.filter(({ origin, seq }) => seq > (vector.get(origin) ?? 0))
+  space.waitingBytes = space.waiting.reduce((sum, { body }) => sum + body.length, 0)
   for (const [origin, seq] of waitingTo) if (seq <= (vector.get(origin) ?? 0)) waitingTo.delete(origin)
 }
 
 /**
- * The log has these deltas under this number. Returns those that the node does not have yet, and the origins that have more now. `hasGap`: an earlier
- * object is missing or damaged.
+ * Indexes the deltas of log object `log`. Returns those that the node does not have yet, and the origins that advanced.
+ * `hasGap` means that an earlier object is missing or corrupt.
  */
 export function addLogged(
-  kept: KeptSpace,
+  space: BucketSpace,
   log: number,
   runs: readonly Run[],
 ): { readonly news: readonly Run[]; readonly origins: ReadonlySet<OriginId>; readonly hasGap: boolean } {
-  const { vector, parts, waitingTo } = kept
+  const { vector, parts, waitingTo } = space
   const news: Run[] = []
   const origins = new Set<OriginId>()
   let hasGap = false
@@ -124,64 +143,69 @@ export function addLogged(
       hasGap = true
       continue
     }
-    const known = parts.get(origin)
-    if (known === undefined) parts.set(origin, [{ seq: last + 1, log }])
-    else known.push({ seq: last + 1, log })
+    const positions = parts.get(origin)
+    if (positions === undefined) parts.set(origin, [{ seq: last + 1, log }])
+    else positions.push({ seq: last + 1, log })
     vector.set(origin, to)
     origins.add(origin)
     const from = Math.max(last, waitingTo.get(origin) ?? 0) + 1
     if (from <= to) news.push({ origin, seq: from, bodies: bodies.slice(from - seq) })
   }
-  if (origins.size > 0) dropKnown(kept)
+  if (origins.size > 0) dropStored(space)
   return { news, origins, hasGap }
 }
 
-/** Notes an object of the log with deltas from before the first known delta. */
-export function indexBack(kept: KeptSpace, log: number, runs: readonly Run[]): void {
+/** Extends the index backwards with an older log object. */
+export function indexBack(space: BucketSpace, log: number, runs: readonly Run[]): void {
   for (const { origin, seq, bodies } of runs.toReversed()) {
-    const first = firstKnown(kept, origin)
+    const first = firstIndexedSeq(space, origin)
     if (seq >= first || seq + bodies.length < first) continue
-    kept.parts.set(origin, [{ seq, log }, ...(kept.parts.get(origin) ?? [])])
+    space.parts.set(origin, [{ seq, log }, ...(space.parts.get(origin) ?? [])])
   }
 }
 
-/** The bucket has a snapshot with these heads. The log may lack some of them. */
-export function raiseVector(kept: KeptSpace, heads: readonly Dot[]): void {
+/**
+ * Advances the version vector to the heads of a snapshot in the bucket. The log may be missing some of those deltas.
+ */
+export function raiseVector(space: BucketSpace, heads: readonly Dot[]): void {
   for (const { origin, seq } of heads) {
-    if (seq <= (kept.vector.get(origin) ?? 0)) continue
-    kept.vector.set(origin, seq)
-    kept.parts.delete(origin)
+    if (seq <= (space.vector.get(origin) ?? 0)) continue
+    space.vector.set(origin, seq)
+    space.parts.delete(origin)
   }
-  kept.isBehind = false
-  dropKnown(kept)
+  space.isBehind = false
+  dropStored(space)
 }
 
-/** Objects of the log up to this number are not read back any more. */
-export function forgetBefore({ parts }: KeptSpace, before: number): void {
-  for (const [origin, known] of parts) {
-    const rest = known.filter(({ log }) => log > before)
+/** Removes the log objects up to number `before` from the index. They are no longer read. */
+export function forgetBefore({ parts }: BucketSpace, before: number): void {
+  for (const [origin, positions] of parts) {
+    const rest = positions.filter(({ log }) => log > before)
     if (rest.length > 0) parts.set(origin, rest)
     else parts.delete(origin)
   }
 }
 
-/** Content of one object of the log. Only a single larger delta exceeds it. A guess: a PUT of this size takes some 50 ms. */
-export const objectBytes = 524_288
-const objectDeltas = 4_096
+/**
+ * Maximum payload of one log object. Only a single larger delta may exceed it. Untuned: a PUT of this size takes about
+ * 50 ms.
+ */
+export const maxLogObjectBytes = 524_288
+const maxLogObjectDeltas = 4_096
 
-/** The deltas that wait to be stored, as many as one object takes. */
-export function waitingIn(spaces: Iterable<KeptSpace>): {
+/** Collects as many pending deltas as fit in one log object. */
+export function collectPendingDeltas(spaces: Iterable<BucketSpace>): {
   readonly deltas: readonly Deltas[]
   readonly isAll: boolean
 } {
   const deltas: Deltas[] = []
-  let leftBytes = objectBytes
-  let left = objectDeltas
+  let leftBytes = maxLogObjectBytes
+  let left = maxLogObjectDeltas
   let isAll = true
   for (const { held, waiting } of spaces) {
     const runs: (Run & { readonly bodies: Uint8Array[] })[] = []
     for (const { origin, seq, body } of waiting) {
-      if (left === 0 || (body.length > leftBytes && left < objectDeltas)) {
+      if (left === 0 || (body.length > leftBytes && left < maxLogObjectDeltas)) {
         isAll = false
         break
       }

@@ -1,14 +1,17 @@
 /**
- * A bucket as a peer. A node exchanges the same frames with it as with any other node: `hello`, `spaces`, `vector`, `deltas`. This file
- * answers them for the bucket, and keeps what it is told as objects that hold the same frames.
+ * Presents a bucket as a peer. A node exchanges the same frames with it as with any other node: `hello`, `spaces`,
+ * `vector`, `deltas`. This state machine responds on the bucket's behalf, and stores what it receives as objects that
+ * hold the same frames.
  *
- *   log/NUMBER    `spaces`, then `deltas`. Each number is created once, by a member that had read all numbers before it
+ *   log/NUMBER    `spaces`, then `deltas`. Each number is created once, by a member that has read all earlier numbers
  *
- * A reader asks for the next number, and finds nothing if there is no news. A writer that finds its number taken reads that object, as it
- * had to anyway, and tries the next one. So no delta is stored twice, and no clock decides anything.
+ * A reader polls the next number, which does not exist until there are new changes. A writer whose number is taken
+ * reads that object, as it would have had to anyway, and tries the next number. No delta is stored twice, and no
+ * decision depends on a clock.
  *
- * This is a pure machine: frames of the node, answers of the store and the time go in; frames and requests come out. Work that needs
- * several requests is a generator. It yields requests, and continues with their answers.
+ * The machine is pure: its inputs are the node's frames, the store's responses and the time, and its outputs are frames
+ * and requests. Work that takes several requests is a generator, which yields requests and resumes with their
+ * responses.
  */
 import type { BucketInput, BucketOutput, BucketPeerConfig } from './input-output.ts'
 import { SkeinError } from '../../../base/errors.ts'
@@ -18,93 +21,101 @@ import type {
   Deltas,
   Dot,
   Frame,
-  Greeting,
-  HeldSpace,
+  SyncDigest,
+  ReplicatedSpace,
   NodeId,
   OriginId,
   Run,
   SpaceId,
-  TreeOffer,
+  SnapshotBegin,
   VectorFrame,
 } from '../../../wire/frame.ts'
-import { bucketIdOf, shortNameOf } from '../../../wire/names.ts'
+import { bucketIdOf, originHashHex } from '../../../wire/names.ts'
 import {
   sizeOfRuns,
-  objectsWith,
-  runsIn,
-  vectorOf,
-  objectBytes,
-  waitingIn,
+  logObjectsFrom,
+  extractRuns,
+  bucketVectorFrame,
+  maxLogObjectBytes,
+  collectPendingDeltas,
   addLogged,
   forgetBefore,
   indexBack,
   raiseVector,
 } from './kept-space.ts'
-import type { KeptSpace } from './kept-space.ts'
-import { BucketLog, readsAtOnce } from './log.ts'
-import { numberIn, packObject } from './objects.ts'
-import { Tasks, type BucketSteps } from './requests.ts'
+import type { BucketSpace } from './kept-space.ts'
+import { BucketLog, maxConcurrentLogReads } from './log.ts'
+import { parseObjectNumber, encodeBucketObject } from './objects.ts'
+import { BucketTasks, type BucketSteps } from './requests.ts'
 import { announcementOf, Snapshots, type FoundSnapshot, type Snapshot } from './snapshots.ts'
 import { SpaceList } from './space-list.ts'
 import { usualTiming, type BucketTiming } from './timing.ts'
 import { WriteSchedule } from './write-schedule.ts'
-import { originNamed, WriterNames, writesBudget, type ShortLived } from './writer-names.ts'
+import { originOfWriterName, WriterNames, writesBudget, type ShortLivedMember } from './writer-names.ts'
 
-/** Objects of the log that are read back for a node that was away, before it gets a snapshot instead. A guess. */
-const mostReadBack = 1_024
+/** Maximum number of log objects read backwards for a returning node before it gets a snapshot instead. Untuned. */
+const maxReadBack = 1_024
 const silentAfterMs = 300_000
-/** Between two exchanges of vectors about the same state. The same as between nodes. */
-const pauseMs = 300
-/** After a snapshot failed, the next one waits for this long. */
-const snapshotPauseMs = 30_000
-/** A member without an answer for this long was suspended. That is half of the time after which a purge cuts the log. */
+/**
+ * Minimum interval between two version vector exchanges about the same state. Nodes use the same value with each other.
+ */
+const vectorExchangePauseMs = 300
+/** The delay before retrying a failed snapshot. */
+const snapshotRetryMs = 30_000
+/**
+ * A gap this long between responses means that the process was suspended. It is half the delay after which a purge
+ * truncates the log.
+ */
 const suspendedMs = 150_000
 
 export class BucketPeer {
   readonly #config: BucketPeerConfig
   readonly #timing: BucketTiming
   readonly #id: NodeId
-  readonly #tasks: Tasks
+  readonly #tasks: BucketTasks
   readonly #snapshots: Snapshots
   readonly #list = new SpaceList()
   readonly #spaces = this.#list.all
   readonly #names: WriterNames
-  /** A snapshot that is there, and not in the log yet. */
-  #announcement: readonly TreeOffer[] = []
-  /** A snapshot that lacks only its end. */
-  #made: Snapshot | undefined
+  /** Announces a stored snapshot. Not yet written to the log. */
+  #announcement: readonly SnapshotBegin[] = []
+  /** A snapshot that is complete except for its `end` object. */
+  #pendingSnapshot: Snapshot | undefined
   readonly #log: BucketLog
   #outputs: BucketOutput[] = []
   #nowMs = 0
-  /** How far the clock of the store is ahead. */
-  #aheadMs = 0
-  /** The last answer, by the clock of the store. */
-  #answeredMs = Infinity
+  /** The offset of the object store's clock from the local one. */
+  #clockOffsetMs = 0
+  /** The time of the last response, on the object store's clock. */
+  #lastResponseMs = Infinity
   #node: NodeId | undefined
-  /** The first object whose deltas are known. */
+  /** The first log object whose deltas are indexed. */
   #from = 1
   #pollAt = Infinity
   #pollMs: number
-  #newsMs = 0
+  #lastActivityMs = 0
   readonly #writes: WriteSchedule
-  /** Frames that are answered after the log was read to its end. */
-  #questions: Frame[] = []
-  /** The last round found something in the log. */
-  #wasNews = false
-  /** The object that announced the latest snapshot, and when this was. */
+  /** Frames to respond to once the log has been read to its end. */
+  #deferredFrames: Frame[] = []
+  /** Whether the last round found new log objects. */
+  #lastRoundFoundObjects = false
+  /** The log object that announced the latest snapshot, and the time of that announcement. */
   #snapshotAt = 0
   #snapshotMs = 0
   #snapshotAfter = 0
-  #isMaking = false
-  /** A member found that the log lacks something, and asks for a snapshot. */
-  #isAsked = false
-  /** A purge waits for a snapshot that begins after it, and then until the log before that snapshot may go. */
+  #isSnapshotting = false
+  /** A member has found a gap in the log and requested a snapshot. */
+  #isSnapshotRequested = false
+  /**
+   * A purge first waits for a snapshot that begins after it, and then for the time at which the log before that
+   * snapshot may be deleted.
+   */
   #purge: 'asked' | 'begun' | number | undefined
   #retryAt = 0
   /** Only one round reads and writes the log at a time. */
   #isBusy = false
   #isEnding = false
-  #isOver = false
+  #isEnded = false
 
   constructor(config: BucketPeerConfig) {
     const { address, random, damaged } = config
@@ -115,7 +126,7 @@ export class BucketPeer {
     this.#writes = new WriteSchedule(this.#timing, random, () => this.#nowMs)
     this.#pollMs = this.#timing.pollMs
     this.#planSnapshot()
-    this.#tasks = new Tasks((task, requests) => this.#outputs.push({ kind: 'requests', task, requests }))
+    this.#tasks = new BucketTasks((task, requests) => this.#outputs.push({ kind: 'requests', task, requests }))
     this.#log = new BucketLog({
       address,
       fleet: config.fleet,
@@ -123,7 +134,7 @@ export class BucketPeer {
       markMs: this.#timing.markMs,
       now: () => this.#nowMs,
       skipped: (name, why) => void this.#outputs.push({ kind: 'skipped', name, why }),
-      found: (number, frames, isOld) => this.#logged(number, frames, isOld),
+      found: (number, frames, isOld) => this.#onLogObject(number, frames, isOld),
     })
     this.#snapshots = new Snapshots({
       random,
@@ -133,31 +144,31 @@ export class BucketPeer {
       log: this.#log,
       now: () => this.#nowMs,
       storeNow: () => this.#storeMs,
-      say: (...frames) => this.#say(...frames),
+      say: (...frames) => this.#send(...frames),
       failed: (error) => this.#end(error),
     })
   }
 
-  /** Bytes of deltas that are not in the bucket yet. */
+  /** Total size of the deltas that are pending upload. */
   get waitingBytes(): number {
     let sum = 0
     for (const { waitingBytes } of this.#spaces.values()) sum += waitingBytes
     return sum
   }
 
-  /** When a snapshot was last made or read. 0 if there is none. */
+  /** When a snapshot was last taken or read, or 0 if there is none. */
   get snapshotMs(): number {
     return this.#snapshotMs
   }
 
   /** When the next timer input is due. */
   get wakeAt(): number {
-    return this.#isBusy || this.#isOver ? Infinity : Math.min(this.#pollAt, this.#writes.atMs)
+    return this.#isBusy || this.#isEnded ? Infinity : Math.min(this.#pollAt, this.#writes.atMs)
   }
 
-  /** The clock of this process must not go back. It may stand still while the process is suspended. */
+  /** Handles one input. `nowMs` must be monotonic, but may stop while the process is suspended. */
   handle(input: BucketInput, nowMs: number): readonly BucketOutput[] {
-    if (this.#isOver) return []
+    if (this.#isEnded) return []
     this.#nowMs = nowMs
     switch (input.kind) {
       case 'open':
@@ -165,14 +176,14 @@ export class BucketPeer {
         break
       case 'frames':
         for (const frame of input.frames) {
-          if (isQuestion(frame)) this.#questions.push(frame)
-          else this.#take(frame)
+          if (needsFreshRead(frame)) this.#deferredFrames.push(frame)
+          else this.#onFrame(frame)
         }
-        if (this.#questions.length > 0) this.#pollAt = nowMs
+        if (this.#deferredFrames.length > 0) this.#pollAt = nowMs
         break
       case 'answers':
-        this.#answered(input.storeMs)
-        if (!this.#isOver) this.#tasks.resume(input.task, input.answers, nowMs)
+        this.#onResponse(input.storeMs)
+        if (!this.#isEnded) this.#tasks.resume(input.task, input.answers, nowMs)
         break
       case 'purge':
         this.#purge = 'asked'
@@ -187,7 +198,8 @@ export class BucketPeer {
         this.#tasks.timer(nowMs)
         break
     }
-    if (!this.#isBusy && this.#isEnding && !this.#hasNews && this.#made === undefined) this.#end(undefined)
+    if (!this.#isBusy && this.#isEnding && !this.#hasPending && this.#pendingSnapshot === undefined)
+      this.#end(undefined)
     else if (nowMs >= this.wakeAt) this.#work(this.#round())
     const outputs = this.#outputs
     this.#outputs = []
@@ -195,15 +207,16 @@ export class BucketPeer {
   }
 
   /**
-   * While a member was suspended, the log may have been cut. Then its next number looks free, and others would never read what it stores
-   * there. A new link begins with the latest snapshot.
+   * Updates the clock offset, and ends the link if this process was suspended. The log may have been truncated
+   * meanwhile, so that the next number looks free although other members would never read it. A new link starts from
+   * the latest snapshot.
    */
-  #answered(storeMs: number): void {
-    if (storeMs - this.#answeredMs > suspendedMs) {
+  #onResponse(storeMs: number): void {
+    if (storeMs - this.#lastResponseMs > suspendedMs) {
       this.#end(new SkeinError('peer_lost', 'this process was suspended'))
     }
-    this.#answeredMs = storeMs
-    this.#aheadMs = storeMs - this.#nowMs
+    this.#lastResponseMs = storeMs
+    this.#clockOffsetMs = storeMs - this.#nowMs
   }
 
   #work(steps: BucketSteps): void {
@@ -216,26 +229,26 @@ export class BucketPeer {
   }
 
   #end(error: SkeinError | undefined): void {
-    if (this.#isOver) return
-    this.#isOver = true
+    if (this.#isEnded) return
+    this.#isEnded = true
     this.#outputs.push({ kind: 'ended', error })
   }
 
-  #say(...frames: readonly Frame[]): void {
+  #send(...frames: readonly Frame[]): void {
     if (this.#node !== undefined) this.#outputs.push({ kind: 'frames', frames })
   }
 
-  // --- the node -------------------------------------------------------------------------------------------------
+  // Frames from the node.
 
-  #take(frame: Frame): void {
+  #onFrame(frame: Frame): void {
     switch (frame.kind) {
       case 'hello':
-        return this.#greet(frame.node)
+        return this.#onHello(frame.node)
       case 'spaces':
-        return this.#held(frame.spaces, false)
+        return this.#onSpaces(frame.spaces, false)
       case 'ended':
-        for (const one of frame.spaces) this.#list.endedBy(one, this.#node)
-        return this.#storeEndings()
+        for (const deletion of frame.spaces) this.#list.endedBy(deletion, this.#node)
+        return this.#storeDeletions()
       case 'tree-ask':
         return this.#snapshots.serve(frame.space, frame.session)
       case 'tree-offer':
@@ -243,207 +256,213 @@ export class BucketPeer {
       case 'tree-ack':
         return this.#snapshots.heard(frame)
       default: {
-        const kept = 'space' in frame ? this.#spaces.get(frame.space) : undefined
-        if (kept !== undefined) this.#takeOf(kept, frame)
+        const state = 'space' in frame ? this.#spaces.get(frame.space) : undefined
+        if (state !== undefined) this.#onSpaceFrame(state, frame)
       }
     }
   }
 
-  #takeOf(kept: KeptSpace, frame: Frame): void {
+  #onSpaceFrame(state: BucketSpace, frame: Frame): void {
     switch (frame.kind) {
       case 'greeting':
-        return this.#greeted(kept, frame)
+        return this.#onDigest(state, frame)
       case 'vector':
-        return this.#compared(kept, frame)
+        return this.#onVector(state, frame)
       case 'deltas':
-        return this.#told(kept, frame)
+        return this.#onDeltas(state, frame)
       case 'pull': {
         const after = new Map(frame.after.map(({ origin, seq }) => [origin, seq]))
-        return this.#start(this.#serve(kept, (origin) => after.get(origin) ?? Infinity, 'push'))
+        return this.#start(this.#serve(state, (origin) => after.get(origin) ?? Infinity, 'push'))
       }
       case 'stored-ask': {
-        const asked = frame.vector.length === 0 ? [...kept.vector.keys()] : frame.vector.map(({ origin }) => origin)
-        const isNews = frame.vector.some(({ origin, seq }) => seq > (kept.vector.get(origin) ?? 0))
-        this.#writes.ask(isNews, kept.waiting.length > 0)
-        return this.#report(kept, asked)
+        const origins = frame.vector.length === 0 ? [...state.vector.keys()] : frame.vector.map(({ origin }) => origin)
+        const hasUnstored = frame.vector.some(({ origin, seq }) => seq > (state.vector.get(origin) ?? 0))
+        this.#writes.ask(hasUnstored, state.waiting.length > 0)
+        return this.#report(state, origins)
       }
       default:
     }
   }
 
-  #greeted(kept: KeptSpace, frame: Greeting): void {
+  #onDigest(state: BucketSpace, frame: SyncDigest): void {
     if (frame.catchingUp) return
-    if (frame.answer) this.#writes.compare(this.#hasNews)
+    if (frame.answer) this.#writes.compare(this.#hasPending)
     const context = String(frame.context)
-    if (kept.equalAt === context) return this.#say({ ...frame, durable: true, answer: false })
-    // If the last exchange did not make node and bucket equal, another exchange will not either, unless something has changed.
-    if (kept.greeted === context && this.#nowMs - kept.askedMs < pauseMs) return
-    kept.greeted = context
-    kept.askedMs = this.#nowMs
-    this.#say(vectorOf(kept, true))
+    if (state.equalAt === context) return this.#send({ ...frame, durable: true, answer: false })
+    // If the last exchange did not make node and bucket equal, another will not either until something changes.
+    if (state.greeted === context && this.#nowMs - state.askedMs < vectorExchangePauseMs) return
+    state.greeted = context
+    state.askedMs = this.#nowMs
+    this.#send(bucketVectorFrame(state, true))
   }
 
-  #greet(node: NodeId): void {
+  #onHello(node: NodeId): void {
     this.#node = node
     const { address, fleet, random } = this.#config
     const incarnation = [0, 0].map(() => random.uint32().toString(16).padStart(8, '0')).join('')
     const nowMs = this.#storeMs
-    // Minor version 0 reads no abbreviated deltas, so all deltas arrive whole.
-    this.#say({ kind: 'hello', ...protocol, minor: 0, fleet, node: this.#id, incarnation, nowMs, address })
-    this.#sayHeld()
+    // Minor version 0 does not support the compact encoding, so all deltas arrive in full.
+    this.#send({ kind: 'hello', ...protocol, minor: 0, fleet, node: this.#id, incarnation, nowMs, address })
+    this.#sendSpaces()
   }
 
-  #sayHeld(): void {
-    this.#say({ kind: 'spaces', spaces: [...this.#spaces.values()].map(({ held }) => held) }, this.#list.ended)
+  #sendSpaces(): void {
+    this.#send({ kind: 'spaces', spaces: [...this.#spaces.values()].map(({ held }) => held) }, this.#list.ended)
   }
 
-  /** The node, or the log if `isLogged`, names these spaces. */
-  #held(spaces: readonly HeldSpace[], isLogged: boolean): void {
-    let isNews = false
-    for (const held of spaces) isNews = this.#list.keep(held, isLogged, this.#node) || isNews
-    this.#storeEndings()
-    if (isNews) this.#sayHeld()
+  /** Registers spaces announced by the node or, if `isLogged`, by the log. */
+  #onSpaces(spaces: readonly ReplicatedSpace[], isLogged: boolean): void {
+    let isChanged = false
+    for (const held of spaces) isChanged = this.#list.keep(held, isLogged, this.#node) || isChanged
+    this.#storeDeletions()
+    if (isChanged) this.#sendSpaces()
   }
 
-  /** Deletions of the node reach the bucket as soon as its writes. */
-  #storeEndings(): void {
+  /** Schedules the upload of the node's space deletions, as promptly as its writes. */
+  #storeDeletions(): void {
     if (this.#list.endings.length > 0) this.#writes.wait(true)
   }
 
-  /** The node's vector: sends what it lacks, and asks for what the bucket lacks. */
-  #compared(kept: KeptSpace, { entries, form, answer }: VectorFrame): void {
+  /**
+   * Handles the node's version vector: sends the deltas that the node is missing, and requests those that the bucket is
+   * missing.
+   */
+  #onVector(state: BucketSpace, { entries, form, answer }: VectorFrame): void {
     const theirs = new Map(entries.map(({ origin, seq }) => [origin, seq]))
-    const seen = (origin: OriginId): number => theirs.get(form === 'full' ? origin : shortNameOf(origin)) ?? 0
-    let isEqual = theirs.size === kept.vector.size && kept.waiting.length === 0
-    for (const [origin, seq] of kept.vector) isEqual &&= seen(origin) === seq
-    if (isEqual) kept.equalAt = kept.greeted
-    if (!kept.isWhole && [...kept.vector].every(([origin, seq]) => seen(origin) >= seq)) {
-      kept.isWhole = true
-      // A job may end very soon.
-      if (!this.#isBusy) this.#maySnapshot()
+    const seen = (origin: OriginId): number => theirs.get(form === 'full' ? origin : originHashHex(origin)) ?? 0
+    let isEqual = theirs.size === state.vector.size && state.waiting.length === 0
+    for (const [origin, seq] of state.vector) isEqual &&= seen(origin) === seq
+    if (isEqual) state.equalAt = state.greeted
+    if (!state.isWhole && [...state.vector].every(([origin, seq]) => seen(origin) >= seq)) {
+      state.isWhole = true
+      // A short-lived job may exit very soon.
+      if (!this.#isBusy) this.#maybeSnapshot()
     }
-    this.#start(this.#serve(kept, seen, 'catch-up'))
-    if (answer) this.#say(vectorOf(kept, false))
+    this.#start(this.#serve(state, seen, 'catch-up'))
+    if (answer) this.#send(bucketVectorFrame(state, false))
   }
 
-  /** The node has these deltas. Those that the bucket lacks wait until they are stored. */
-  #told(kept: KeptSpace, { runs, cause, more }: Deltas): void {
+  /** Handles deltas from the node. Those that the bucket is missing are queued for upload. */
+  #onDeltas(state: BucketSpace, { runs, cause, more }: Deltas): void {
     let isOwn = false
     for (const { origin, seq, bodies } of runs) {
-      let next = (kept.waitingTo.get(origin) ?? kept.vector.get(origin) ?? 0) + 1
-      // The next exchange of vectors closes a gap.
+      let next = (state.waitingTo.get(origin) ?? state.vector.get(origin) ?? 0) + 1
+      // The next version vector exchange fills any gap.
       if (seq > next || seq + bodies.length <= next) continue
       for (const body of bodies.slice(next - seq)) {
-        kept.waiting.push({ origin, seq: next++, body: body.slice() })
-        kept.waitingBytes += body.length
+        state.waiting.push({ origin, seq: next++, body: body.slice() })
+        state.waitingBytes += body.length
       }
-      kept.waitingTo.set(origin, next - 1)
+      state.waitingTo.set(origin, next - 1)
       isOwn ||= nodeOf(origin) === this.#node
     }
     if (isOwn && this.#config.member !== undefined) this.#names.hasBudgets ||= runs.some(writesBudget)
-    if (kept.waiting.length > 0) this.#writes.wait(isOwn)
+    if (state.waiting.length > 0) this.#writes.wait(isOwn)
     if (cause !== 'catch-up' || !more) return
-    if (runs.length > 0) return this.#say(vectorOf(kept, false))
-    kept.isBehind = true
-    this.#maySnapshot()
+    if (runs.length > 0) return this.#send(bucketVectorFrame(state, false))
+    state.isBehind = true
+    this.#maybeSnapshot()
   }
 
-  #report({ held, vector }: KeptSpace, origins: Iterable<OriginId>): void {
+  #report({ held, vector }: BucketSpace, origins: Iterable<OriginId>): void {
     const stored: Dot[] = []
     for (const origin of origins) {
       const seq = vector.get(origin)
       if (seq !== undefined) stored.push({ origin, seq })
     }
-    this.#say({ kind: 'stored', space: held.id, vector: stored })
+    this.#send({ kind: 'stored', space: held.id, vector: stored })
   }
 
-  /** Sends deltas that the node lacks, in the order of the log. The node asks again if there are more. */
-  *#serve(kept: KeptSpace, seen: (origin: OriginId) => number, cause: Deltas['cause']): BucketSteps {
+  /** Sends deltas that the node is missing, in log order. The node requests again if there are more. */
+  *#serve(state: BucketSpace, seen: (origin: OriginId) => number, cause: Deltas['cause']): BucketSteps {
     const next = new Map<OriginId, number>()
     let isEmpty = true
-    for (const [origin, last] of kept.vector) {
+    for (const [origin, last] of state.vector) {
       const from = seen(origin) + 1
       isEmpty &&= from === 1
       if (from <= last) next.set(origin, from)
     }
-    // A node without anything starts from a snapshot. One that was away needs only the last part of the log.
-    if (!isEmpty) yield* this.#readBack(kept, next)
+    // An empty replica starts from a snapshot. A returning node needs only the tail of the log.
+    if (!isEmpty) yield* this.#readBack(state, next)
     const runs: Run[] = []
     let sizeBytes = 0
-    for (const number of objectsWith(kept, next) ?? []) {
-      const found = runsIn(yield* this.#log.again(number), kept.held.id, next)
-      const foundBytes = sizeOfRuns(found)
-      if (runs.length > 0 && sizeBytes + foundBytes > objectBytes) break
-      runs.push(...found)
-      sizeBytes += foundBytes
-      for (const { origin, seq, bodies } of found) next.set(origin, seq + bodies.length)
+    for (const number of logObjectsFrom(state, next) ?? []) {
+      const objectRuns = extractRuns(yield* this.#log.again(number), state.held.id, next)
+      const runBytes = sizeOfRuns(objectRuns)
+      if (runs.length > 0 && sizeBytes + runBytes > maxLogObjectBytes) break
+      runs.push(...objectRuns)
+      sizeBytes += runBytes
+      for (const { origin, seq, bodies } of objectRuns) next.set(origin, seq + bodies.length)
     }
     let more = false
-    for (const [origin, seq] of next) more ||= seq <= (kept.vector.get(origin) ?? 0)
-    const { id: space } = kept.held
-    if (cause === 'catch-up') this.#say({ kind: 'deltas', space, runs, cause, hops: 0, more })
-    else if (runs.length > 0) this.#say({ kind: 'deltas', space, runs, cause, hops: 1, more: false })
+    for (const [origin, seq] of next) more ||= seq <= (state.vector.get(origin) ?? 0)
+    const { id: space } = state.held
+    if (cause === 'catch-up') this.#send({ kind: 'deltas', space, runs, cause, hops: 0, more })
+    else if (runs.length > 0) this.#send({ kind: 'deltas', space, runs, cause, hops: 1, more: false })
   }
 
-  /** Looks for these deltas in objects of the log from before the snapshot with which this link began. */
-  *#readBack(kept: KeptSpace, next: ReadonlyMap<OriginId, number>): BucketSteps {
-    while (objectsWith(kept, next) === undefined && this.#from > 1 && this.#log.next - this.#from < mostReadBack) {
+  /** Searches for these deltas in the log objects that precede the snapshot from which this link started. */
+  *#readBack(state: BucketSpace, next: ReadonlyMap<OriginId, number>): BucketSteps {
+    while (logObjectsFrom(state, next) === undefined && this.#from > 1 && this.#log.next - this.#from < maxReadBack) {
       const numbers: number[] = []
-      for (let at = this.#from - 1; at >= 1 && numbers.length < readsAtOnce; at--) numbers.push(at)
+      for (let at = this.#from - 1; at >= 1 && numbers.length < maxConcurrentLogReads; at--) numbers.push(at)
       for (const [at, frames] of (yield* this.#log.read(numbers)).entries()) {
         const number = numbers[at] as number
         if (frames === undefined) return
-        // Another space may have needed the same objects meanwhile.
+        // Another space may have read the same objects in the meantime.
         if (number !== this.#from - 1) continue
         this.#from = number
         this.#log.remember(number, frames)
         for (const frame of frames) {
-          const of = frame.kind === 'deltas' ? this.#spaces.get(frame.space) : undefined
-          if (of !== undefined) indexBack(of, number, (frame as Deltas).runs)
+          const owner = frame.kind === 'deltas' ? this.#spaces.get(frame.space) : undefined
+          if (owner !== undefined) indexBack(owner, number, (frame as Deltas).runs)
         }
       }
     }
   }
 
-  // --- the bucket -----------------------------------------------------------------------------------------------
+  // Reading and writing the bucket.
 
   *#open(): BucketSteps {
     yield* this.#log.find()
     const snapshot = yield* this.#snapshots.find()
     if (snapshot !== undefined) this.#restore(snapshot)
     yield* this.#log.readAll()
-    // The member that made the snapshot may have been killed before it announced it.
+    // The member that took the snapshot may have been killed before it announced it.
     if (snapshot !== undefined && this.#snapshotAt < this.#from) this.#announce(announcementOf(snapshot, () => true))
     this.#names.check()
-    if (this.#log.gapAt > 0) yield* this.#askForSnapshot()
-    if (this.#config.member !== undefined) yield* this.#takeName(this.#config.member)
+    if (this.#log.gapAt > 0) yield* this.#requestSnapshot()
+    if (this.#config.member !== undefined) yield* this.#acquireName(this.#config.member)
     this.#isBusy = false
-    this.#newsMs = this.#nowMs
+    this.#lastActivityMs = this.#nowMs
     this.#pollAt = this.#nowMs + this.#pollMs
     this.#writes.told()
     this.#outputs.push({ kind: 'ready' })
   }
 
   /**
-   * Members that have what the log lacks make a snapshot. A new one that has only the bucket waits for it: otherwise it could spend what was
-   * spent, and do what was done.
+   * Requests a snapshot from the members that have what the log is missing. A new member with no other storage must
+   * wait for it, or it could spend a budget twice and repeat completed work.
    */
-  *#askForSnapshot(): BucketSteps {
+  *#requestSnapshot(): BucketSteps {
     const { address, member } = this.#config
-    if (!this.#isAsked) yield* this.#log.create([{ kind: 'members', members: [], answer: true }])
+    if (!this.#isSnapshotRequested) yield* this.#log.create([{ kind: 'members', members: [], answer: true }])
     if (member !== undefined && member.name === undefined) {
-      const what = `${address} lacks changes, or this member cannot read them. Members that have them write them again`
-      const next = 'If none is left, a new node with a directory (`skein up --bucket`) goes on without them'
-      throw new SkeinError('peer_unreachable', `${what}. ${next}`)
+      const problem = `${address} lacks changes, or this member cannot read them. Members that have them write them again`
+      const advice = 'If none is left, a new node with a directory (`skein up --bucket`) goes on without them'
+      throw new SkeinError('peer_unreachable', `${problem}. ${advice}`)
     }
-    this.#retryAt = this.#nowMs + this.#randomly(snapshotPauseMs)
+    this.#retryAt = this.#nowMs + this.#jitter(snapshotRetryMs)
   }
 
-  /** A name that nobody has ever had needs no object: it is in the first one with a write. */
-  *#takeName(member: ShortLived): BucketSteps {
+  /**
+   * Acquires a writer name. A name that was never used needs no log object of its own: it is recorded with the first
+   * write.
+   */
+  *#acquireName(member: ShortLivedMember): BucketSteps {
     const fits = (name: NodeId): boolean =>
       [...this.#spaces.values()].every(
-        ({ held, vector }) => this.#config.holds(held.name) || !vector.has(originNamed(name)),
+        ({ held, vector }) => this.#config.holds(held.name) || !vector.has(originOfWriterName(name)),
       )
     while (member.name === undefined) {
       const name = this.#names.choose(this.#storeMs, this.#config.random, fits)
@@ -456,216 +475,233 @@ export class BucketPeer {
     }
   }
 
-  /** The time by the clock of the store. */
+  /** The current time on the object store's clock. */
   get #storeMs(): number {
-    return this.#nowMs + this.#aheadMs
+    return this.#nowMs + this.#clockOffsetMs
   }
 
   #restore({ folder, frames, objects }: FoundSnapshot): void {
     const { address, holds, roomBytes } = this.#config
-    const held = frames.flatMap((frame) =>
+    const replicated = frames.flatMap((frame) =>
       frame.kind === 'spaces' ? frame.spaces.filter(({ name }) => holds(name)) : [],
     )
-    const isWanted = (name: string): boolean => held.some(({ id }) => name.includes(`/${id}-`))
+    const isWanted = (name: string): boolean => replicated.some(({ id }) => name.includes(`/${id}-`))
     const bytes = objects.reduce((sum, { name, sizeBytes }) => sum + (isWanted(name) ? sizeBytes : 0), 0)
     if (bytes > roomBytes) {
       const megabytes = (of: number): string => `${Math.ceil(of / 1e6)} MB`
-      const what = `${address} has ${megabytes(bytes)}, and this process has room for ${megabytes(roomBytes)}`
+      const problem = `${address} has ${megabytes(bytes)}, and this process has room for ${megabytes(roomBytes)}`
       throw new SkeinError(
         'too_large',
-        `${what}. Name the spaces that it needs (\`spaces\`), or give it a directory (\`dir\`)`,
+        `${problem}. Name the spaces that it needs (\`spaces\`), or give it a directory (\`dir\`)`,
       )
     }
     for (const frame of frames) {
-      if (frame.kind === 'spaces') this.#held(frame.spaces, true)
-      else if (frame.kind === 'ended') for (const one of frame.spaces) this.#list.forget(one)
-      else if (frame.kind === 'tree-offer') this.#raise(frame)
+      if (frame.kind === 'spaces') this.#onSpaces(frame.spaces, true)
+      else if (frame.kind === 'ended') for (const deletion of frame.spaces) this.#list.forget(deletion)
+      else if (frame.kind === 'tree-offer') this.#advanceVector(frame)
       else if (frame.kind === 'members') this.#names.read(frame)
     }
-    this.#snapshotAt = numberIn(folder)
+    this.#snapshotAt = parseObjectNumber(folder)
     this.#snapshotMs = objects.findLast(({ name }) => name.endsWith('/end'))?.atMs ?? this.#storeMs
     this.#log.next = this.#from = this.#snapshotAt + 1
   }
 
-  /** Reads what is new in the log, then stores what waits. */
+  /** Reads new log objects, then uploads what is pending. */
   *#round(): BucketSteps {
     yield* this.#log.check()
-    // After one object there are seldom more at once. The next poll shows it, and saves the question.
-    const questions = this.#questions.splice(0)
-    const isNews = yield* this.#log.readOn(!this.#wasNews && !this.#hasNews && questions.length === 0)
-    this.#wasNews = isNews
-    for (const question of questions) this.#take(question)
-    const hadNews = this.#hasNews
-    if (!hadNews) this.#writes.atMs = Infinity
+    // One new object is rarely followed at once by another. Leaving that to the next poll saves a request.
+    const deferred = this.#deferredFrames.splice(0)
+    const foundObjects = yield* this.#log.readOn(
+      !this.#lastRoundFoundObjects && !this.#hasPending && deferred.length === 0,
+    )
+    this.#lastRoundFoundObjects = foundObjects
+    for (const frame of deferred) this.#onFrame(frame)
+    const hadPending = this.#hasPending
+    if (!hadPending) this.#writes.atMs = Infinity
     else if (this.#nowMs >= this.#writes.atMs) yield* this.#store()
-    if (this.#made !== undefined) yield* this.#finishSnapshot(this.#made)
-    this.#maySnapshot()
+    if (this.#pendingSnapshot !== undefined) yield* this.#finishSnapshot(this.#pendingSnapshot)
+    this.#maybeSnapshot()
     if (typeof this.#purge === 'number' && this.#nowMs >= this.#purge) {
       this.#purge = undefined
-      this.#startTidying(this.#timing.purgeMs, 1, () => this.#outputs.push({ kind: 'purged' }))
+      this.#startCleanup(this.#timing.purgeMs, 1, () => this.#outputs.push({ kind: 'purged' }))
     }
     const { pollMs, quietMs, silentMs } = this.#timing
-    if (isNews || hadNews) this.#newsMs = this.#nowMs
-    const mostMs = this.#nowMs - this.#newsMs > silentAfterMs ? silentMs : quietMs
-    this.#pollMs = isNews || hadNews ? pollMs : Math.min(mostMs, 1.5 * this.#pollMs)
+    if (foundObjects || hadPending) this.#lastActivityMs = this.#nowMs
+    const maxPollMs = this.#nowMs - this.#lastActivityMs > silentAfterMs ? silentMs : quietMs
+    this.#pollMs = foundObjects || hadPending ? pollMs : Math.min(maxPollMs, 1.5 * this.#pollMs)
     const waitMs = this.#pollMs * (0.9 + this.#config.random.below(200) / 1_000)
-    this.#pollAt = this.#questions.length > 0 ? this.#nowMs : this.#nowMs + waitMs
+    this.#pollAt = this.#deferredFrames.length > 0 ? this.#nowMs : this.#nowMs + waitMs
     this.#isBusy = false
   }
 
-  get #hasNews(): boolean {
+  get #hasPending(): boolean {
     if (this.#list.endings.length > 0 || this.#announcement.length > 0 || this.#names.isDue(this.#storeMs)) return true
     for (const { waiting } of this.#spaces.values()) if (waiting.length > 0) return true
     return false
   }
 
-  /** Everything that waits goes together, because later deltas may depend on earlier ones. */
+  /** Uploads the pending deltas together, because later deltas may depend on earlier ones. */
   *#store(): BucketSteps {
-    if (yield* this.#log.create(this.#gathered(), this.#writes.isAwaited)) this.#writes.stored(this.#hasNews)
-    // The next round reads the object of the faster member, and so finds out what still waits.
+    if (yield* this.#log.create(this.#pendingFrames(), this.#writes.isAwaited)) this.#writes.stored(this.#hasPending)
+    // The next round reads the winning member's object, and so learns what is still pending.
     else this.#writes.lost()
   }
 
-  #gathered(): readonly Frame[] {
-    const { deltas, isAll } = waitingIn(this.#spaces.values())
+  #pendingFrames(): readonly Frame[] {
+    const { deltas, isAll } = collectPendingDeltas(this.#spaces.values())
     const named = [...this.#spaces.values()].filter(
       ({ held }) => this.#announcement.length > 0 || deltas.some(({ space }) => space === held.id),
     )
-    const said = this.#names.statement(this.#storeMs, isAll)
+    const nameFrames = this.#names.statement(this.#storeMs, isAll)
     const ended: Frame = { kind: 'ended', spaces: this.#list.endings }
-    return [...said, ended, { kind: 'spaces', spaces: named.map(({ held }) => held) }, ...this.#announcement, ...deltas]
+    return [
+      ...nameFrames,
+      ended,
+      { kind: 'spaces', spaces: named.map(({ held }) => held) },
+      ...this.#announcement,
+      ...deltas,
+    ]
   }
 
-  /** These frames are in the log under this number. Tells the node what it does not have yet. `isOld`: there may be later numbers. */
-  #logged(number: number, frames: readonly Frame[], isOld: boolean): void {
+  /**
+   * Handles log object `number`, and sends the node what it does not have yet. `isPastRetention` means that later
+   * objects may exist.
+   */
+  #onLogObject(number: number, frames: readonly Frame[], isOld: boolean): void {
     let covered: number | undefined
     for (const frame of frames) {
       if (frame.kind === 'members') {
         this.#names.read(frame)
-        this.#isAsked ||= frame.answer
+        this.#isSnapshotRequested ||= frame.answer
         if (frame.answer) this.#log.gapAt = number
         if (!isOld) this.#names.check()
-      } else if (frame.kind === 'spaces') this.#held(frame.spaces, true)
-      else if (frame.kind === 'ended' && this.#list.logged(frame.spaces)) this.#sayHeld()
-      else if (frame.kind === 'deltas') this.#loggedDeltas(number, frame)
+      } else if (frame.kind === 'spaces') this.#onSpaces(frame.spaces, true)
+      else if (frame.kind === 'ended' && this.#list.logged(frame.spaces)) this.#sendSpaces()
+      else if (frame.kind === 'deltas') this.#onLoggedDeltas(number, frame)
       else if (frame.kind === 'tree-offer') {
-        this.#raise(frame)
+        this.#advanceVector(frame)
         covered = frame.session
       }
     }
-    if (covered !== undefined) this.#announced(number, covered)
+    if (covered !== undefined) this.#onSnapshotAnnounced(number, covered)
   }
 
-  #loggedDeltas(log: number, { space, runs }: Deltas): void {
-    const kept = this.#spaces.get(space)
-    if (kept === undefined) return
-    const { news, origins, hasGap } = addLogged(kept, log, runs)
-    // A member that has the missing deltas closes the gap, or a snapshot.
+  #onLoggedDeltas(log: number, { space, runs }: Deltas): void {
+    const state = this.#spaces.get(space)
+    if (state === undefined) return
+    const { news, origins, hasGap } = addLogged(state, log, runs)
+    // The gap is closed by a member that has the missing deltas, or by a snapshot.
     if (hasGap) this.#log.gapAt = log
     if (origins.size === 0) return
     if (news.length > 0) {
       this.#writes.told()
-      this.#say({ kind: 'deltas', space, runs: news, cause: 'push', hops: 1, more: false })
+      this.#send({ kind: 'deltas', space, runs: news, cause: 'push', hops: 1, more: false })
     }
-    this.#report(kept, origins)
+    this.#report(state, origins)
   }
 
-  /** The bucket has a snapshot with these heads. The log may lack some of them. */
-  #raise({ space, heads }: TreeOffer): void {
-    const kept = this.#spaces.get(space)
-    if (kept === undefined) return
-    raiseVector(kept, heads)
+  /** Advances a space's version vector to the heads of a snapshot. The log may be missing some of those deltas. */
+  #advanceVector({ space, heads }: SnapshotBegin): void {
+    const state = this.#spaces.get(space)
+    if (state === undefined) return
+    raiseVector(state, heads)
     this.#report(
-      kept,
+      state,
       heads.map(({ origin }) => origin),
     )
   }
 
-  #announced(number: number, covered: number): void {
+  #onSnapshotAnnounced(number: number, covered: number): void {
     const before = this.#snapshotAt
     this.#announcement = []
     this.#snapshots.announced(covered)
     this.#snapshotAt = number
     this.#snapshotMs = this.#storeMs
     this.#planSnapshot()
-    // A node that lacks deltas from before the last snapshot but one can take a snapshot.
+    // A node that is missing deltas from before the previous snapshot can load a snapshot instead.
     this.#from = Math.max(this.#from, before + 1)
-    for (const kept of this.#spaces.values()) forgetBefore(kept, before)
+    for (const state of this.#spaces.values()) forgetBefore(state, before)
     const { gapAt } = this.#log
     if (gapAt > 0 && gapAt <= covered) {
       throw new SkeinError('peer_lost', 'the log was damaged, and a snapshot has what was missing')
     }
   }
 
-  /** From `least` to twice as much, so that several members do not do the same at once. */
-  #randomly(least: number): number {
-    return least + this.#config.random.below(least)
+  /** Returns a random value between `min` and twice that, so that members do not all act at once. */
+  #jitter(min: number): number {
+    return min + this.#config.random.below(min)
   }
 
   #planSnapshot(): void {
     const { hostSnapshotAfter, snapshotAfter } = this.#timing
-    this.#snapshotAfter = this.#randomly(this.#config.isHost ? hostSnapshotAfter : snapshotAfter)
+    this.#snapshotAfter = this.#jitter(this.#config.isHost ? hostSnapshotAfter : snapshotAfter)
   }
 
-  #maySnapshot(): void {
-    if (this.#isMaking || this.#isEnding || this.#node === undefined || this.#nowMs < this.#retryAt) return
+  #maybeSnapshot(): void {
+    if (this.#isSnapshotting || this.#isEnding || this.#node === undefined || this.#nowMs < this.#retryAt) return
     const objects = this.#log.next - 1 - this.#snapshotAt
     const isLate = this.#config.isHost && this.#storeMs - this.#snapshotMs >= this.#timing.snapshotMs
     const spaces = [...this.#spaces.values()]
-    const isBehind = spaces.some((kept) => kept.isBehind)
+    const isBehind = spaces.some((state) => state.isBehind)
     const isDue =
-      isBehind || this.#isAsked || this.#purge === 'asked' || objects >= this.#snapshotAfter || (isLate && objects > 0)
-    // Only a node that holds all spaces can make a snapshot of everything.
-    if (!isDue || !spaces.every((kept) => kept.isWhole || kept.isBehind)) return
+      isBehind ||
+      this.#isSnapshotRequested ||
+      this.#purge === 'asked' ||
+      objects >= this.#snapshotAfter ||
+      (isLate && objects > 0)
+    // Only a node that replicates every space can take a complete snapshot.
+    if (!isDue || !spaces.every((state) => state.isWhole || state.isBehind)) return
     if (this.#purge === 'asked') this.#purge = 'begun'
-    this.#isMaking = true
-    const made = (snapshot: Snapshot): void => {
-      this.#made = snapshot
-      this.#retryAt = this.#nowMs + snapshotPauseMs
+    this.#isSnapshotting = true
+    const onDone = (snapshot: Snapshot): void => {
+      this.#pendingSnapshot = snapshot
+      this.#retryAt = this.#nowMs + snapshotRetryMs
       this.#writes.within(0)
     }
-    this.#snapshots.make(this.#log.next - 1, [this.#list.ended, ...this.#names.frames], made, (error) =>
-      this.#noSnapshot(error.message),
+    this.#snapshots.make(this.#log.next - 1, [this.#list.ended, ...this.#names.frames], onDone, (error) =>
+      this.#onSnapshotFailed(error.message),
     )
   }
 
-  #noSnapshot(why: string): void {
-    this.#made = undefined
-    this.#isMaking = false
+  #onSnapshotFailed(why: string): void {
+    this.#pendingSnapshot = undefined
+    this.#isSnapshotting = false
     if (this.#purge === 'begun') this.#purge = 'asked'
-    this.#retryAt = this.#nowMs + this.#randomly(snapshotPauseMs)
+    this.#retryAt = this.#nowMs + this.#jitter(snapshotRetryMs)
     this.#outputs.push({ kind: 'skipped', name: 'a snapshot', why })
   }
 
   /**
-   * Creates the end of the snapshot once the log has everything that is in it. Otherwise members that never load a snapshot would miss the
-   * difference.
+   * Commits the snapshot by creating its `end` object, once the log has everything that the snapshot contains.
+   * Otherwise members that never load a snapshot would miss the difference.
    */
-  *#finishSnapshot(made: Snapshot): BucketSteps {
-    const lacks = (space: SpaceId, { origin, seq }: Dot): boolean =>
+  *#finishSnapshot(snapshot: Snapshot): BucketSteps {
+    const isMissing = (space: SpaceId, { origin, seq }: Dot): boolean =>
       seq > (this.#spaces.get(space)?.vector.get(origin) ?? 0)
-    const isLogged = made.frames.every((frame) => {
-      const kept = frame.kind === 'tree-offer' ? this.#spaces.get(frame.space) : undefined
+    const isLogged = snapshot.frames.every((frame) => {
+      const state = frame.kind === 'tree-offer' ? this.#spaces.get(frame.space) : undefined
       return (
-        kept === undefined || kept.isBehind || !(frame as TreeOffer).heads.some((head) => lacks(kept.held.id, head))
+        state === undefined ||
+        state.isBehind ||
+        !(frame as SnapshotBegin).heads.some((head) => isMissing(state.held.id, head))
       )
     })
     if (!isLogged) {
-      if (this.#isEnding || this.#nowMs >= this.#retryAt) this.#noSnapshot('the log does not get what it has')
+      if (this.#isEnding || this.#nowMs >= this.#retryAt) this.#onSnapshotFailed('the log does not get what it has')
       return
     }
-    this.#made = undefined
-    yield [{ method: 'create', name: `${made.folder}/end`, bytes: packObject(made.frames) }]
-    this.#announce(announcementOf(made, lacks))
-    this.#isMaking = false
+    this.#pendingSnapshot = undefined
+    yield [{ method: 'create', name: `${snapshot.folder}/end`, bytes: encodeBucketObject(snapshot.frames) }]
+    this.#announce(announcementOf(snapshot, isMissing))
+    this.#isSnapshotting = false
     if (this.#purge === 'begun') this.#purge = this.#nowMs + this.#timing.purgeMs
-    if (this.#config.isHost) this.#startTidying(this.#timing.keepMs, 2)
+    if (this.#config.isHost) this.#startCleanup(this.#timing.keepMs, 2)
   }
 
-  #startTidying(keepMs: number, count: number, done?: () => void): void {
+  #startCleanup(retentionMs: number, count: number, done?: () => void): void {
     const snapshots = this.#snapshots
     function* steps(): BucketSteps {
-      yield* snapshots.tidy(keepMs, count)
+      yield* snapshots.tidy(retentionMs, count)
       done?.()
     }
     const failed = ({ message: why }: SkeinError): void =>
@@ -673,13 +709,13 @@ export class BucketPeer {
     this.#tasks.start(steps(), failed, this.#nowMs)
   }
 
-  #announce(offers: readonly TreeOffer[]): void {
+  #announce(offers: readonly SnapshotBegin[]): void {
     this.#announcement = offers
     this.#writes.within(0)
   }
 }
 
-/** Somebody waits until this node has everything, as `synced` does. */
-function isQuestion(frame: Frame): boolean {
+/** Reports whether the frame comes from a caller that is waiting for this node to catch up, as `synced` does. */
+function needsFreshRead(frame: Frame): boolean {
   return (frame.kind === 'greeting' && frame.answer) || (frame.kind === 'stored-ask' && frame.vector.length === 0)
 }

@@ -1,4 +1,7 @@
-/** Requests to the store, and work that needs several of them: a generator that yields requests and continues with their answers. */
+/**
+ * Requests to the object store, and a scheduler for work that takes several of them: generators that yield requests and
+ * resume with the responses.
+ */
 import { SkeinError } from '../../../base/errors.ts'
 import type { ListedObject } from '../../storage/storage.ts'
 
@@ -9,19 +12,21 @@ export type BucketRequest =
       readonly method: 'create'
       readonly name: string
       readonly bytes: Uint8Array<ArrayBuffer>
-      /** Somebody waits for it. */
+      /** A caller is waiting for this write. */
       readonly isAwaited?: boolean
-      /** If the store refuses it, it is created later, with more. */
+      /** If the store rejects the write, it is retried later with additional content. */
       readonly isRepeated?: boolean
     }
-  /** Lists the objects whose names begin with `prefix` and sort after `after`: all of them, or the first thousand. */
+  /**
+   * Lists the objects whose names begin with `prefix` and sort after `after`. With `isShort`, only the first thousand.
+   */
   | { readonly method: 'list'; readonly prefix: string; readonly after: string; readonly isShort: boolean }
 
-export type BucketAnswer =
+export type BucketResponse =
   | { readonly kind: 'found'; readonly bytes: Uint8Array }
-  /** The object is damaged, or no key of the fleet opens it. */
+  /** The object is corrupt, or none of the fleet's keys decrypts it. */
   | { readonly kind: 'sealed'; readonly why: string }
-  /** `wasDeleted`: a versioned bucket remembers that there was one. */
+  /** `wasDeleted` is set if a versioned bucket shows that the object once existed. */
   | { readonly kind: 'none'; readonly wasDeleted?: boolean }
   | { readonly kind: 'created' }
   | { readonly kind: 'taken' }
@@ -29,25 +34,28 @@ export type BucketAnswer =
   | { readonly kind: 'listed'; readonly objects: readonly ListedObject[] }
   | { readonly kind: 'failed'; readonly error: SkeinError }
 
-/** Yields requests that are sent at the same time. Without any, it waits until it is woken. */
-export type BucketSteps<Result = void> = Generator<readonly BucketRequest[], Result, readonly BucketAnswer[]>
+/**
+ * Yields batches of requests that are sent concurrently. Yielding an empty batch suspends the generator until it is
+ * woken.
+ */
+export type BucketSteps<Result = void> = Generator<readonly BucketRequest[], Result, readonly BucketResponse[]>
 
-export function* listing(prefix: string, after = '', isShort = false): BucketSteps<readonly ListedObject[]> {
-  const [answer] = yield [{ method: 'list', prefix, after, isShort }]
-  return answer?.kind === 'listed' ? answer.objects : []
+export function* listBucketObjects(prefix: string, after = '', isShort = false): BucketSteps<readonly ListedObject[]> {
+  const [response] = yield [{ method: 'list', prefix, after, isShort }]
+  return response?.kind === 'listed' ? response.objects : []
 }
 
 interface Task {
   readonly steps: BucketSteps
   readonly failed: (error: SkeinError) => void
-  /** Since when the task waits to be woken. */
+  /** When the task began waiting to be woken. */
   idleMs: number | undefined
 }
 
-/** A node that does not answer for this long has given up. A guess: it reads a whole space before it answers. */
-const idleMs = 120_000
+/** A node that does not respond for this long has given up. Untuned: it reads a whole space before it responds. */
+const idleTimeoutMs = 120_000
 
-export class Tasks {
+export class BucketTasks {
   readonly #send: (task: number, requests: readonly BucketRequest[]) => void
   readonly #tasks = new Map<number, Task>()
   #last = 0
@@ -62,19 +70,21 @@ export class Tasks {
     return this.#last
   }
 
-  resume(number: number, answers: readonly BucketAnswer[], nowMs: number): void {
-    const failure = answers.find((answer) => answer.kind === 'failed')
-    this.#step(number, nowMs, ({ steps }) => (failure === undefined ? steps.next(answers) : steps.throw(failure.error)))
+  resume(number: number, responses: readonly BucketResponse[], nowMs: number): void {
+    const failure = responses.find((response) => response.kind === 'failed')
+    this.#step(number, nowMs, ({ steps }) =>
+      failure === undefined ? steps.next(responses) : steps.throw(failure.error),
+    )
   }
 
   wake(number: number, nowMs: number): void {
     if (this.#tasks.get(number)?.idleMs !== undefined) this.resume(number, [], nowMs)
   }
 
-  /** Ends tasks that waited too long. */
+  /** Fails the tasks that have waited too long. */
   timer(nowMs: number): void {
     for (const [number, task] of this.#tasks) {
-      if (nowMs - (task.idleMs ?? Infinity) < idleMs) continue
+      if (nowMs - (task.idleMs ?? Infinity) < idleTimeoutMs) continue
       const error = new SkeinError('peer_lost', 'the node did not answer')
       this.#step(number, nowMs, ({ steps }) => steps.throw(error))
     }

@@ -1,37 +1,49 @@
-/** The times of the peer, in milliseconds, and when it makes snapshots. All are guesses, measured with 40 members. */
+/** The bucket peer's intervals, in milliseconds, and its snapshot thresholds. Untuned, but tested with 40 members. */
 export const usualTiming = {
-  /** New deltas gather for this long, so that a burst becomes one object. */
+  /** New deltas are batched for this long, so that a burst becomes one object. */
   gatherMs: 100,
-  /** The same while others need no news from the bucket: they have direct links, or are away. Then it is a backup. */
+  /**
+   * The batching delay while the bucket is only a backup, because the other members have direct links or are
+   * unreachable.
+   */
   backupMs: 100,
-  /** A write goes to the bucket at once if somebody asks whether it is there. */
+  /** Whether a write is uploaded at once when the node asks whether it is stored. */
   storesAsked: true,
-  /** Members that have the bucket usually store their own deltas. Others wait longer, by up to this. */
+  /** Maximum extra delay for other members' deltas. Members with access to the bucket usually upload their own. */
   foreignMs: 1_000,
-  /** The interval of polls after news. It grows by half each time, up to `quietMs`, and to `silentMs` after five minutes without news. */
+  /**
+   * The polling interval after a change. It grows by half on each poll, up to `quietMs`, or up to `silentMs` after five
+   * minutes without changes.
+   */
   pollMs: 500,
   quietMs: 8_000,
   silentMs: 30_000,
-  /** How often to look whether the bucket was emptied, at most. It costs two requests. */
+  /** Minimum interval between checks for an emptied bucket. Each check costs two requests. */
   markMs: 10_000,
-  /** A host makes a snapshot after this time, if there is anything new, or after so many objects. Others do it if no host does. */
+  /**
+   * A host takes a snapshot after `snapshotMs` if anything has changed, or after `hostSnapshotAfter` log objects. Other
+   * members take one after `snapshotAfter` objects, if no host has.
+   */
   snapshotMs: 3_600_000,
   hostSnapshotAfter: 200,
   snapshotAfter: 1_000,
-  /** How long the log stays after two snapshots have covered it. */
+  /** Minimum retention of log objects that two snapshots cover. */
   keepMs: 86_400_000,
-  /** After a purge, the log stays until all members have read past it. Those that are awake look every half minute. */
+  /**
+   * After a purge, the log is retained this long so that all members can read past it. Running members poll at least
+   * every 30 s.
+   */
   purgeMs: 300_000,
 }
 
 export type BucketTiming = Readonly<typeof usualTiming>
 
-/** A git remote takes few pushes, and each of them carries the names of all files. */
+/** Timing for a git remote, which tolerates few pushes. Each push carries the names of all files. */
 export const remoteTiming: BucketTiming = {
   ...usualTiming,
   gatherMs: 30_000,
   backupMs: 600_000,
-  // Nodes ask about all their writes, so that people see how far others are.
+  // Nodes ask about every write, to show operators how far their peers have got.
   storesAsked: false,
   foreignMs: 20_000,
   pollMs: 5_000,

@@ -1,26 +1,31 @@
-/** Decides when the writes of the node go to the bucket. They gather before that, so that a burst becomes one object. */
+/**
+ * Decides when the node's writes are uploaded to the bucket. Writes are batched, so that a burst becomes one object.
+ */
 import type { Prng } from '../../../base/prng.ts'
 import { usualTiming, type BucketTiming } from './timing.ts'
 
-/** Without news from the bucket for this long, the others need none from this node either. A guess. */
+/**
+ * If the bucket has brought no changes for this long, other members are assumed not to depend on it for this node's
+ * changes either. Untuned.
+ */
 const directAfterMs = 180_000
-/** After this long, a member that often lost tries again. A guess. */
-const mostLossMs = 1_000
+/** Maximum backoff for a member that keeps losing the race for the next object. Untuned. */
+const maxBackoffMs = 1_000
 
 export class WriteSchedule {
   /** When the next object is due. */
   atMs = Infinity
-  /** Somebody waits for a write, which may only come with the next frames. */
+  /** A caller is waiting for a write, which may arrive only with the next frames. */
   isAwaited = false
   readonly #timing: BucketTiming
   readonly #random: Prng
   readonly #now: () => number
-  /** How often in a row another member was faster. */
+  /** The number of consecutive races lost to other members. */
   #losses = 0
-  /** When the bucket last got a write for which somebody waited. */
+  /** When an awaited write was last uploaded. */
   #storedMs = -Infinity
   /** When the bucket last had changes that the node did not have. */
-  #toldMs = 0
+  #receivedMs = 0
 
   constructor(timing: BucketTiming, random: Prng, now: () => number) {
     this.#timing = timing
@@ -30,36 +35,44 @@ export class WriteSchedule {
 
   get #gatherMs(): number {
     const { gatherMs, backupMs } = this.#timing
-    return this.#now() - this.#toldMs < directAfterMs ? gatherMs : backupMs
+    return this.#now() - this.#receivedMs < directAfterMs ? gatherMs : backupMs
   }
 
   within(ms: number): void {
     this.atMs = Math.min(this.atMs, this.#now() + ms)
   }
 
-  /** Something waits. Members that have the bucket usually store their own writes, and others wait longer. */
+  /**
+   * Schedules an upload. Other members' writes wait longer, because members with access to the bucket usually upload
+   * their own.
+   */
   wait(isOwn: boolean): void {
     const gatherMs = isOwn && this.isAwaited ? 0 : this.#gatherMs
     this.within(isOwn ? gatherMs : gatherMs + this.#random.below(this.#timing.foreignMs))
   }
 
-  /** Somebody wants to know that a write is in the bucket. */
-  ask(isNews: boolean, isWaiting: boolean): void {
+  /** Handles a request to confirm that a write is in the bucket. */
+  ask(hasUnstored: boolean, isWaiting: boolean): void {
     if (!this.#timing.storesAsked) return
-    this.isAwaited ||= isNews
+    this.isAwaited ||= hasUnstored
     if (this.isAwaited && isWaiting) this.within(0)
   }
 
-  /** Somebody compares this node with the bucket now. That repeats the question until both are equal. */
+  /**
+   * Handles a caller that is comparing this node with the bucket. The caller repeats its request until both are equal.
+   */
   compare(isWaiting: boolean): void {
     if (!isWaiting || this.#now() < this.#storedMs + this.#timing.gatherMs) return
     this.isAwaited = true
     this.within(0)
   }
 
-  /** The bucket had changes that the node did not have. So there are members without a direct link to it. */
+  /**
+   * Notes that the bucket had changes that the node did not, which means that some members have no direct link to the
+   * node.
+   */
   told(): void {
-    this.#toldMs = this.#now()
+    this.#receivedMs = this.#now()
     if (this.atMs < Infinity && this.#timing.backupMs > this.#timing.gatherMs) this.within(this.#timing.gatherMs)
   }
 
@@ -70,10 +83,13 @@ export class WriteSchedule {
     this.atMs = isMore ? this.#now() : Infinity
   }
 
-  /** Another member was faster, or this one after its answer was lost. */
+  /**
+   * Backs off because the object's number was taken, by another member or by this one's own request whose response was
+   * lost.
+   */
   lost(): void {
     this.#losses++
     const gatherMs = this.isAwaited ? usualTiming.gatherMs : this.#timing.gatherMs
-    this.atMs = this.#now() + this.#random.below(Math.min(this.#losses * gatherMs, Math.max(gatherMs, mostLossMs)))
+    this.atMs = this.#now() + this.#random.below(Math.min(this.#losses * gatherMs, Math.max(gatherMs, maxBackoffMs)))
   }
 }

@@ -5,7 +5,7 @@ import { counter } from '../../../crdt/types/counter.ts'
 import type { Replica } from '../../../replica/replica.ts'
 import { faults, MapRows, commit, openReplica } from '../../../../test/support/replica/rows.test-kit.ts'
 import type { Members, NodeId } from '../../../wire/frame.ts'
-import { originNamed, WriterNames, type ShortLived } from './writer-names.ts'
+import { originOfWriterName, WriterNames, type ShortLivedMember } from './writer-names.ts'
 
 const startMs = 1_800_000_000_000
 const minuteMs = 60_000
@@ -28,7 +28,7 @@ const rules = { spareNames: 5, silentMs: 10 * minuteMs }
 /** A short-lived member that counts in a space. Its objects go to `log`, each after everything that is there. */
 class Job {
   readonly #log: Stored[]
-  readonly #member: ShortLived
+  readonly #member: ShortLivedMember
   readonly #names: WriterNames
   readonly #rows = new MapRows()
   #replica: Replica
@@ -88,7 +88,7 @@ class Job {
 
   store(nowMs: number): void {
     this.read()
-    const origin = originNamed(this.#member.name as NodeId)
+    const origin = originOfWriterName(this.#member.name as NodeId)
     const log = this.#replica.open('jobs').logs.get(origin)
     const known = this.#log.findLast((one) => one.origin === origin)
     const from = known === undefined ? 1 : known.from + known.bodies.length
@@ -182,7 +182,7 @@ test('a million jobs a year leave some hundred names, even if all of them are ki
 })
 
 test('a member says that it is alive before others may take its name', () => {
-  const member: ShortLived = { id: idOf(1), name: idOf(1) }
+  const member: ShortLivedMember = { id: idOf(1), name: idOf(1) }
   const names = new WriterNames(member, { spareNames: 1, silentMs: 10 * minuteMs })
   expect(names.isDue(startMs)).toBe(false)
   names.read(names.statement(startMs, true)[0] as Members)

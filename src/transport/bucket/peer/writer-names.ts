@@ -1,12 +1,13 @@
 /**
- * The names of short-lived writers. A space remembers every writer for good, so members that live for minutes hand their names on: the next
- * one continues the history of the last.
+ * Leases writer names to short-lived members. A space remembers every origin permanently, so members that live for
+ * minutes reuse names: each continues the history of the previous one.
  *
- * Each object that such a member creates in the log says under which name it writes, with the statements by which nodes tell who is alive.
- * `by` is the member, `node` the name, and `left` says that the name is free and that everything written under it is in the log. The order of
- * the objects decides between two members. A member reads the log to its end before it writes, so it learns in time that its name is taken.
+ * Every log object that such a member creates declares its writer name, in the format of a membership update. `by` is
+ * the member, `node` is the name, and the state `left` means that the name is free and that everything written under it
+ * is in the log. Log order decides between two members that want the same name. A member reads the log to its end
+ * before it writes, so it learns in time that its name was taken.
  *
- * docs/internals/decisions/writer-names.md has the reasons.
+ * See docs/internals/decisions/writer-names.md for the rationale.
  */
 import { SkeinError } from '../../../base/errors.ts'
 import { limits } from '../../../base/limits.ts'
@@ -14,54 +15,60 @@ import type { Prng } from '../../../base/prng.ts'
 import { decodeDelta } from '../../../crdt/delta.ts'
 import { originId, type OriginId } from '../../../crdt/dot.ts'
 import { budget } from '../../../crdt/types/budget.ts'
-import type { Frame, Members, MemberStatement, NodeId, Run } from '../../../wire/frame.ts'
+import type { Frame, Members, MemberUpdate, NodeId, Run } from '../../../wire/frame.ts'
 
-/** A member that has only this bucket. */
-export interface ShortLived {
+/** A member whose only storage is this bucket. */
+export interface ShortLivedMember {
   readonly id: NodeId
-  /** The name under which it writes, once it has one. */
+  /** Its writer name, once it has acquired one. */
   name?: NodeId
-  /** The member writes nothing more, so its name is free once all its deltas are stored. */
+  /** The member has stopped writing, so its name is released once all its deltas are stored. */
   isLeaving?: boolean
 }
 
 interface NameRules {
-  /** Below this number of names, a new member rather brings a new one than takes that of a silent member. A guess. */
+  /**
+   * While there are fewer names than this, a new member creates a name instead of taking that of an unresponsive
+   * member. Untuned.
+   */
   readonly spareNames: number
-  /** A member is silent if it has created no object for this time. */
+  /** A member that has created no object for this long is considered unresponsive. */
   readonly silentMs: number
 }
 
 const nameRules: NameRules = { spareNames: 100, silentMs: 10 * 60_000 }
 
-/** There is one origin for each name, so that its history can go on. */
-export function originNamed(name: NodeId): OriginId {
+/** Returns the origin of a writer name. Each name has exactly one, so that its history can continue. */
+export function originOfWriterName(name: NodeId): OriginId {
   return originId(name + name)
 }
 
-/** Do these deltas change budgets? */
+/** Reports whether any delta of the run writes to a budget. */
 export function writesBudget({ origin, seq, bodies }: Run): boolean {
   return bodies.some((body, at) => decodeDelta(origin, seq + at, body).writes.some(({ type }) => type === budget.id))
 }
 
 export class WriterNames {
-  /** Budget rights may belong to the name. It is then only handed on by a member that says so, because a silent one could still spend them. */
+  /**
+   * Whether the name may own budget rights. Such a name is reused only after an explicit release, because an
+   * unresponsive member could still spend them.
+   */
   hasBudgets = false
-  readonly #member: ShortLived | undefined
+  readonly #member: ShortLivedMember | undefined
   readonly #rules: NameRules
-  readonly #names = new Map<NodeId, MemberStatement>()
+  readonly #names = new Map<NodeId, MemberUpdate>()
 
-  constructor(member: ShortLived | undefined, rules: NameRules = nameRules) {
+  constructor(member: ShortLivedMember | undefined, rules: NameRules = nameRules) {
     this.#member = member
     this.#rules = rules
   }
 
-  /** Takes the statements of an object. Call this for each object, in their order. */
+  /** Applies the name updates of one log object. Call it for each object, in log order. */
   read({ members }: Members): void {
-    for (const statement of members) this.#names.set(statement.node, statement)
+    for (const update of members) this.#names.set(update.node, update)
   }
 
-  /** The statements about all names, for a snapshot. */
+  /** The current state of all names, as frames for a snapshot. */
   get frames(): readonly Frame[] {
     const all = [...this.#names.values()]
     const frames: Members[] = []
@@ -69,28 +76,35 @@ export class WriterNames {
     return frames
   }
 
-  /** Throws if another member has the name. That happens to one that was silent for long, and ends it before it writes under the name again. */
+  /**
+   * Throws `name_taken` if another member has taken over this one's name, which can happen after a long silence. This
+   * stops the member before it writes under the name again.
+   */
   check(): void {
     const by = this.#member?.name && this.holderOf(this.#member.name)
     if (by === undefined || by === this.#member?.id) return
-    const what =
+    const message =
       'this member was silent for long, and another one writes under its name now. Writes that it had not stored are lost'
-    throw new SkeinError('name_taken', what, { by })
+    throw new SkeinError('name_taken', message, { by })
   }
 
-  /** The member that writes under the name. Undefined if nobody does. */
+  /** Returns the member that writes under the name, if any. */
   holderOf(name: NodeId): NodeId | undefined {
     const last = this.#names.get(name)
     return last?.state === 'left' ? undefined : last?.by
   }
 
-  /** A name that a new member may take. Undefined if it brings a new one. `fits`: the member has all that was written under the name. */
-  choose(storeMs: number, random: Prng, fits: (name: NodeId) => boolean): NodeId | undefined {
-    const names = [...this.#names.values()].filter(({ node }) => fits(node))
+  /**
+   * Chooses a name for a new member, or returns undefined if it should create one. `isUsable` reports whether the
+   * member has everything that was written under a name.
+   */
+  choose(storeMs: number, random: Prng, isUsable: (name: NodeId) => boolean): NodeId | undefined {
+    const names = [...this.#names.values()].filter(({ node }) => isUsable(node))
     const free = names.filter(({ state }) => state === 'left')
-    const rich = free.filter(({ version }) => version === 1)
-    // Budget rights go with the name. Apart from that, members that start together should choose different ones.
-    if (free.length > 0) return random.pick(rich.length > 0 ? rich : free).node
+    const withRights = free.filter(({ version }) => version === 1)
+    // Prefer names that carry budget rights. Choose at random, so that members that start together pick different
+    // names.
+    if (free.length > 0) return random.pick(withRights.length > 0 ? withRights : free).node
     const [first] = names.filter(({ version }) => version === 0).toSorted((a, b) => a.incarnation - b.incarnation)
     const isSilent = first !== undefined && storeMs - first.incarnation >= this.#rules.silentMs
     return this.#areScarce && isSilent ? first.node : undefined
@@ -100,7 +114,10 @@ export class WriterNames {
     return this.#names.size >= this.#rules.spareNames
   }
 
-  /** The name is to be given back, or others could take this member for dead. */
+  /**
+   * Reports whether the member must write an update: to release its name, or to renew it before others consider the
+   * member dead.
+   */
   isDue(storeMs: number): boolean {
     const last = this.#member?.name && this.#names.get(this.#member.name)
     if (last === undefined || last.state === 'left') return false
@@ -108,13 +125,16 @@ export class WriterNames {
     return this.#member?.isLeaving === true || isAtRisk
   }
 
-  /** The frames that this member adds to its next object. `isLast`: the object has all that it still had to store. */
+  /**
+   * Returns the frames that this member adds to its next object. `isLast` means that the object holds everything still
+   * pending.
+   */
   statement(storeMs: number, isLast: boolean, name: NodeId | undefined = this.#member?.name): readonly Frame[] {
     if (this.#member === undefined || name === undefined) return []
     const { id: by, isLeaving = false } = this.#member
     const version = this.hasBudgets || this.#names.get(name)?.version === 1 ? 1 : 0
     const state = isLast && isLeaving ? 'left' : 'alive'
-    const own: MemberStatement = { node: name, by, state, incarnation: storeMs, address: '', zone: '', version }
+    const own: MemberUpdate = { node: name, by, state, incarnation: storeMs, address: '', zone: '', version }
     return [{ kind: 'members', members: [own], answer: false }]
   }
 }

@@ -9,7 +9,11 @@ import type { Delta } from '../../../../src/crdt/delta.ts'
 import { originId, type Dot, type OriginId } from '../../../../src/crdt/dot.ts'
 import { State } from '../state.test-model.ts'
 import type { Cells, CrdtType, TypeOperation, Reading } from '../../../../src/crdt/type.ts'
-import { copyBehind, type Copy, type CellSource } from '../../../../src/crdt/types/document-copy.ts'
+import {
+  materializeDocument,
+  type MaterializedDocument,
+  type CellSource,
+} from '../../../../src/crdt/types/document-copy.ts'
 
 const key = 'entry'
 const start = 1_700_000_000_000
@@ -123,9 +127,9 @@ export class Replica<T> {
 /** The cells that a document does not contain completely. */
 export function unread(
   cells: Cells,
-  kind: new () => Copy<CellSource>,
+  kind: new () => MaterializedDocument<CellSource>,
 ): { readonly dot: Dot; readonly reason: string }[] {
-  const copy = copyBehind(cells, kind)
+  const copy = materializeDocument(cells, kind)
   return [...copy.all()].flatMap((one) => {
     const reason = copy.unreadReason(one)
     return reason === undefined ? [] : [{ dot: one.dot, reason }]
