@@ -101,10 +101,11 @@ test('after a start, the node fills in what the log tells of the time that it mi
   await expect
     .poll(async () => {
       const { past } = await node.journal.read(nowMs - 58 * minuteMs, node.now())
+      // The first value is older than the backfill if the node had time to record it before it closed.
       return past
         .find(([name]) => name[0] === 'budget')?.[1]
         .slice(0, 2)
-        .map(([at, left]) => [Math.round((nowMs - at) / minuteMs), left])
+        .map(([at, left]) => [Math.min(55, Math.round((nowMs - at) / minuteMs)), left])
     })
     .toEqual([
       [55, 10],
