@@ -120,6 +120,10 @@ test.each([
   expect(await node.conflicts.stats()).toMatchObject([{ notEvaluated: [] }])
 })
 
+test('[M14] an endless function is stopped at its processor time limit, not by the timeout for a hung sandbox', () => {
+  expect(() => judge('const judge = () => { for (;;); }', ['{}'])).toThrow(`it took more than ${limits.customMs} ms`)
+})
+
 test('[M14] a function that is slow each time is suspended before it has stopped the node for long', () => {
   const spin = ({ entries }: Pick<Parameters<CustomRule['run']>[0], 'entries'>): boolean => {
     let sum = 0
