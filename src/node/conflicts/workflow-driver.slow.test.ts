@@ -1,8 +1,9 @@
 /** Notifications, resolvers and actions for conflicts, tested with real HTTP servers and programs on this host. */
 import { createHmac } from 'node:crypto'
+import dns from 'node:dns'
 import { chmod, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { createServer, type IncomingHttpHeaders, type Server, type ServerResponse } from 'node:http'
-import type { AddressInfo } from 'node:net'
+import type { AddressInfo, LookupFunction } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test, vi } from 'vitest'
@@ -144,6 +145,15 @@ test('[M26] no request goes to a private address unless that is allowed', async 
     const endpoint = { kind: 'webhook', url: `http://${host}:${port}/` } as const
     await expect(calling(endpoint, { ...quick, attempts: 1 }), host).rejects.toThrow(/no public address/)
   }
+  expect(heard).toHaveLength(0)
+})
+
+test('[M26] no request goes to a public name that resolves to a private address', async () => {
+  const [url, heard] = await receiver(ok)
+  const toLoopback: LookupFunction = (_name, _options, done) => done(null, [{ address: '127.0.0.1', family: 4 }])
+  using _ = vi.spyOn(dns, 'lookup').mockImplementation(toLoopback as never)
+  const endpoint = { kind: 'webhook', url: url.replace('127.0.0.1', 'hooks.example.com') } as const
+  await expect(calling(endpoint, { ...quick, attempts: 1 })).rejects.toThrow('hooks.example.com (127.0.0.1)')
   expect(heard).toHaveLength(0)
 })
 
